@@ -245,6 +245,7 @@ def test_the_records_of_a_frame_with_timestamps_are_scanned(session: Watched) ->
         "pd.Interval(np.float64(n), n + 0.5)",
         "np.datetime64(n, 'D')",
         "np.complex64(n)",
+        "(np.float32(n / 7), np.str_(f'{n}é'), np.uint64(2**64 - 1 - n), datetime.timedelta(n), np.bool_(n % 2), np.float64(-0.0))",
         "range(n)",
         "datetime.datetime.fromtimestamp(n, tz.UTC)",
         "datetime.datetime.fromtimestamp(n, tz.tzoffset('X', 7200))",

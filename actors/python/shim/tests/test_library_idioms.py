@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 import pytest
 from beside import CRASH, MOVE, check_beside_plain, with_library
 from moving import moving
@@ -219,3 +221,12 @@ def test_no_module_is_asked_for_a_function_that_exec_has_made(tmp_path):
 def test_the_matches_of_a_search_load_in_any_order(pattern):
     made = f"import re; found = list(re.compile({pattern}).finditer(' '.join(map(str, range(9000))), 3)); found[99:] = found[:98:-1]"
     check_beside_plain([made, CRASH, "hash(tuple((it.regs, it.pos, it.endpos, it.lastindex or 0) for it in found)), found[500]"])
+
+
+@pytest.mark.skipif(sys.version_info >= (3, 12), reason="later versions give up the pickles of itertools")
+def test_a_tee_with_a_long_lead_moves_unless_its_source_stays():
+    made = "from itertools import islice, tee; a, b = tee({}); sum(islice(a, 50_000))"
+    check_beside_plain([made.format("range(10**6)"), CRASH, "next(a), next(b)"])
+    with moving() as session:
+        session.run(made.format("n for n in range(10**6)"))
+        assert session.pinned() == ["a", "b"]

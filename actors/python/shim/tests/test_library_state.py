@@ -231,7 +231,7 @@ OF_TORCH = {
     "torch.multiprocessing.set_sharing_strategy('file_system')": "torch.multiprocessing.get_sharing_strategy()",
     "torch.set_flush_denormal(True)": "torch.tensor([1e-323], dtype=torch.float64).item()",
     "torch.set_autocast_cache_enabled(False)": "torch.is_autocast_cache_enabled()",
-    "torch.autograd.set_multithreading_enabled(False)": "torch.autograd.is_multithreading_enabled()",
+    "torch.autograd.set_multithreading_enabled(False);": "torch.autograd.is_multithreading_enabled()",
     "torch.sparse.check_sparse_tensor_invariants.enable()": "torch.sparse.check_sparse_tensor_invariants.is_enabled()",
     "torch.backends.mkldnn.enabled = False": "torch.backends.mkldnn.enabled",
     "hook = torch.nn.modules.module.register_module_forward_hook(lambda net, given, out: out + 1)": "torch.nn.Identity()(1)",

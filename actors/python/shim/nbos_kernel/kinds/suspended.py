@@ -84,6 +84,8 @@ class Drawing(Kind):
     def stays(self, iterator: Any) -> str | None:
         """Copies of the parts would not draw from the same source, and making one draws from it."""
         parts = gc.get_referents(iterator)
+        if type(iterator).__name__ == "_tee_dataobject":
+            del parts[2 if parts[0] is type(iterator) else 1 :]  # its source is followed by its items and by all later links
         parts += [part for it in parts if type(it) is tuple for part in it]
         sources = (getattr(it, "__self__", it) if isinstance(it, types.BuiltinMethodType) else it for it in parts)
         return _WHY if any(type(it) is Placeholder or stays(it) for it in sources) else None

@@ -7,11 +7,8 @@ that is known by its signature. Its outside objects are loaded before it, so all
 from __future__ import annotations
 
 import ctypes
-import datetime
 import gc
-import io
 import os
-import pickle
 import sys
 import threading
 import weakref
@@ -26,9 +23,9 @@ from typing import Any, NamedTuple
 from nbos_kernel.compat import stdlib, tables
 from nbos_kernel.internal.objects import layouts, loading, scanner
 from nbos_kernel.internal.objects.scanner import Refused
+from nbos_kernel.internal.objects.values import section_of
 from nbos_kernel.internal.wire import pages
-from nbos_kernel.objects import rebuild
-from nbos_kernel.objects.classify import ATOMS, is_a, is_notebook_class
+from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.kind import Call, known
 from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.objects.segments import Store, Stored
@@ -169,7 +166,7 @@ class Scan:
         if unit is None or not self._is_sent(signature):
             data, outside, values = self._call(command, index)
             if values:
-                data += _section_of(values, self._singletons)
+                data += section_of(values, self._singletons)
             unit = _UNITS[signature] = Unit(data if len(data) < _INLINE else self._store.chunks.put(data), list(map(id, outside)), values)
         return unit
 
@@ -310,31 +307,3 @@ def _versions(array: Any) -> list[bytes]:
         versions[number] = os.urandom(len(pages.UNKNOWN))
         note(number, view[number * CHUNK :][:CHUNK], versions[number])
     return versions
-
-
-class _ValuePickler(pickle.Pickler):
-    singletons: Singletons
-
-    def reducer_override(self, obj: Any) -> Any:
-        """A value may hold an object of the notebook, as a date does its time zone."""
-        if is_notebook_class(obj) if is_a(obj, type) else (obj if type(obj) is FunctionType else type(obj)).__module__ == "__main__":
-            raise Refused
-        if is_a(obj, datetime.tzinfo) and type(obj) is not datetime.timezone:
-            if (found := self.singletons.find(obj)) is not None:
-                return rebuild.singleton, found
-            # Each unit gets its own zone. If its offset varies, two times need the very same one to be subtracted by the wall clock.
-            if obj.utcoffset(None) is None and pickle.loads(pickle.dumps(obj)) is not obj:
-                raise Refused
-        return NotImplemented
-
-
-def _section_of(values: list[Any], singletons: Singletons) -> bytes:
-    pickler = _ValuePickler(file := io.BytesIO(), 5)
-    pickler.singletons = singletons
-    try:
-        pickler.dump(values[::-1])
-    except MemoryError:
-        raise
-    except Exception as error:
-        raise Refused from error
-    return loading.SECTION.pack(loading.VALUES, file.tell()) + file.getvalue()

@@ -1,0 +1,71 @@
+"""The section of a unit that has its values, such as dates."""
+
+from __future__ import annotations
+
+import datetime
+import io
+import pickle
+import sys
+from types import FunctionType
+from typing import Any
+
+from nbos_kernel.internal.objects import loading
+from nbos_kernel.internal.objects.scanner import Refused
+from nbos_kernel.objects import rebuild
+from nbos_kernel.objects.classify import is_a, is_notebook_class
+from nbos_kernel.objects.kind import Call
+from nbos_kernel.objects.singletons import Singletons
+from nbos_kernel.stored import stored
+
+
+class _ValuePickler(pickle.Pickler):
+    singletons: Singletons
+
+    def reducer_override(self, obj: Any) -> Any:
+        """A value may hold an object of the notebook, as a date does its time zone."""
+        if is_notebook_class(obj) if is_a(obj, type) else (obj if type(obj) is FunctionType else type(obj)).__module__ == "__main__":
+            raise Refused
+        if is_a(obj, datetime.tzinfo) and type(obj) is not datetime.timezone:
+            if (found := self.singletons.find(obj)) is not None:
+                return rebuild.singleton, found
+            # Each unit gets its own zone. If its offset varies, two times need the very same one to be subtracted by the wall clock.
+            if obj.utcoffset(None) is None and pickle.loads(pickle.dumps(obj)) is not obj:
+                raise Refused
+        return NotImplemented
+
+
+def section_of(values: list[Any], singletons: Singletons) -> bytes:
+    pickler = _ValuePickler(file := io.BytesIO(), 5)
+    pickler.singletons = singletons
+    try:
+        pickler.dump(_by_classes(values[::-1]))
+    except MemoryError:
+        raise
+    except Exception as error:
+        raise Refused from error
+    return loading.SECTION.pack(loading.VALUES, file.tell()) + file.getvalue()
+
+
+def _by_classes(values: list[Any]) -> Any:
+    """A scalar of numpy takes several microseconds to pickle, so those of one class travel together."""
+    numpy: Any = sys.modules.get("numpy")
+    classes = dict.fromkeys(map(type, values), 0)
+    scalars = [it for it in classes if it.__module__ == "numpy" and numpy.dtype(it).kind in "biufcU"]
+    if not scalars:
+        return values
+    classes.update((it, number) for number, it in enumerate(scalars, 1))
+    order = bytes(map(classes.__getitem__, map(type, values)))
+    columns: list[Any] = [[it for it, at in zip(values, order) if at == number] for number in range(len(scalars) + 1)]
+    for number, cls in enumerate(scalars, 1):
+        if issubclass(cls, str):
+            columns[number] = Call(map, cls, list(map(str.__str__, columns[number])))
+        else:
+            columns[number] = Call(numpy.frombuffer, numpy.array(columns[number], cls).tobytes(), cls)
+    return Call(merged, order, columns)
+
+
+@stored("rebuild.merged")
+def merged(order: bytes, columns: list[Any]) -> list[Any]:
+    """Each byte says which column has the next value."""
+    sources = list(map(iter, columns))
+    return [next(sources[it]) for it in order]
