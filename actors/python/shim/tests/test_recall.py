@@ -142,10 +142,11 @@ def test_a_callback_from_a_native_thread_ends_a_walk_with_notes(copied):
 
 def test_a_change_by_a_native_callback_in_the_middle_of_a_capture_survives():
     intrude = """
-from nbos_kernel.internal.objects.heap import Scan
+from nbos_kernel.internal.objects.heap import Scan, _may_take_notes
 def intrude(frame, event, _):
     if frame.f_code is Scan.protect.__code__:
         sys.setprofile(None)
+        assert _may_take_notes()
         call_back(rows[30_000].reverse)
 """
     with moving() as session:

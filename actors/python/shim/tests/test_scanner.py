@@ -245,7 +245,8 @@ def fingerprint(root: object) -> int:
 
 
 def explain(hidden: list) -> list:
-    return [(it[:], vars(it)) if type(it) is Text else pickle.dumps(it) for it in hidden]
+    """A new container in here could get the address of a dead node, and with it a number that counts in the fingerprint."""
+    return [part for it in hidden for part in ((it[:], vars(it)) if type(it) is Text else (pickle.dumps(it),))]
 
 
 @pytest.mark.parametrize("seed", SEEDS)

@@ -19,4 +19,4 @@ class Buffer(Kind):
         if buffer.size < _WORTH_SHARING or reduced[0] is rebuild.pinned:
             return reduced
         key = "arrow", buffer.address, buffer.size, buffer.is_mutable
-        return reduced[0], (pickler.made.setdefault(key, (Call(*reduced[:1], *reduced[1]), buffer))[0],)
+        return reduced[0], (pickler.made.setdefault(key, (Call(reduced[0], *reduced[1]), buffer))[0],)

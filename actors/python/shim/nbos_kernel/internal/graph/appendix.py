@@ -51,16 +51,11 @@ def wanted(session: Session, members: list[str]) -> dict[str, list[str]]:
 def extend(session: Session, group: Group, new: list[str], current: set[str], nans: frozenset[int]) -> tuple[Group, Packed | None] | None:
     """The group with these aliases, and what to send if anything. None if it has to be pickled."""
     core, namespace, groups = group.core or group, session.namespace, session.groups
-    if (
-        core.packed is None
-        or not core.names
-        or not current.issuperset([*group.names, *new])
-        or session.chunks.copies
-        or session.chunks.distrusts
-    ):
+    if core.packed is None or not core.names or session.chunks.copies or session.chunks.distrusts:
         return None
-    if any(session.bindings.ids.get(name) != id(namespace[name]) for name in core.names):
+    if not current.issuperset([*group.names, *new]) or any(session.bindings.ids.get(it) != id(namespace[it]) for it in core.names):
         return None
+    # A name that leaves a group with other objects in it takes a walk.
     if any(it is not None and (it.facts.tokens or it.stale_since or len(it.members) > 1) for it in map(groups.by_member.get, new)):
         return None
     aliases = {name: namespace[name] for name in in_order({*group.names, *new}.difference(core.names))}
@@ -70,10 +65,8 @@ def extend(session: Session, group: Group, new: list[str], current: set[str], na
     are_free = not any(it in session.codec.by_name or scanner.token_at(it) or groups.owner.get(it, group) is not group for it in lists)
     if not are_free or not lists.isdisjoint(core.facts.tokens) or not all(it in core.numbers for it in targets):
         return None
-    if (
-        any(parts.relatives(it, namespace.values()) for it in aliases.values())
-        or seals.of(session, core, nans, targets, lists) != core.seal
-    ):
+    has_native_parts = any(parts.relatives(it, namespace.values()) for it in aliases.values())
+    if has_native_parts or seals.of(session, core, nans, targets, lists) != core.seal:
         return None
     data = _pickled(aliases, {it: (core.numbers[it],) for it in targets})
     members, facts = in_order([*core.members, *aliases]), copy.copy(core.facts)
