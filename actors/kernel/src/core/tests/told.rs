@@ -388,3 +388,22 @@ fn a_new_client_that_sends_a_cell_again_as_it_runs_or_ends_is_told_all_outputs()
     assert_eq!(sends(&mut kernel, "b"), ["clear_output b", "busy b"]);
     assert_eq!(sends(&mut kernel, "b"), [""; 0]);
 }
+
+/// A gateway drops an output whose number is not above all earlier ones, and a cell without its `idle` never ends.
+#[test]
+fn a_notice_while_the_end_of_a_cell_is_committed_hides_nothing_of_that_end() {
+    fn finishes(kernel: &mut Solo) {
+        kernel.ends("a");
+        kernel.says_state("a", "idle");
+    }
+    for end in [finishes, dies] {
+        let mut kernel = Solo::new();
+        kernel.runs("a");
+        end(&mut kernel);
+        kernel.step(Event::Warning("the disk is nearly full".to_owned()));
+        kernel.commit();
+        assert_eq!(kernel.said("the disk is nearly full"), 1);
+        assert!(kernel.heard().contains(&"idle a".to_owned()));
+        assert!(kernel.numbered.is_sorted_by(|a, b| a < b), "{:?}", kernel.numbered);
+    }
+}
