@@ -291,12 +291,12 @@ impl Clients {
     }
 
     /// Says something on the cell's stderr. Before it starts, that is not one of its outputs: it may run on another host, which numbers them
-    /// from the first, and clients are given each number once.
+    /// from the first, and clients are given each number once. An end that is being committed has its numbers, and a higher one would hide it.
     pub(super) fn tell(&mut self, text: &str, turn: &mut Turn, step: &mut Step) {
         if let Some(cell) = turn.cell_mut() {
             let header = cell.header().clone();
             let message = self.stderr(Some(header), text, step.now);
-            let place = cell.phase().seq().map(|_| cell.add_output(&message, step));
+            let place = cell.phase().takes_outputs().then(|| cell.add_output(&message, step));
             Self::publish(place, message, step);
         }
     }

@@ -63,6 +63,11 @@ impl Phase {
             }
         }
     }
+
+    /// The cell has its place in the log, and its last outputs have no numbers yet.
+    pub(in crate::core) fn takes_outputs(&self) -> bool {
+        matches!(self, Self::Ready { .. } | Self::Running { .. } | Self::Storing { .. })
+    }
 }
 
 pub(in crate::core) struct Cell {
