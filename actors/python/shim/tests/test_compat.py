@@ -23,7 +23,9 @@ PACKAGE = Path(nbos_kernel.__path__[0])
 SOURCES = {str(path.relative_to(PACKAGE)): path.read_text() for path in PACKAGE.rglob("*.py")}
 LIBRARIES = check.REQUIRED + check.OPTIONAL
 # Python documents these in spite of their underscore.
-DOCUMENTED = set("_exit _getframe _current_frames _replace _make _fields _value_ _name_ _type_ _length_ _b_base_ _objects".split())
+DOCUMENTED = set(
+    "_exit _getframe _current_frames _current_exceptions _replace _make _fields _value_ _name_ _type_ _length_ _b_base_ _objects".split()
+)
 
 
 def defined(tree: ast.AST) -> set[str]:
