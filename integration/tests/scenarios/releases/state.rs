@@ -230,7 +230,10 @@ async fn has_sleepers_and_people(cluster: &Cluster, sample: &str, hosts: &[&str]
     );
     for host in hosts {
         for kernel in [&analysis, &training] {
-            kernel.handover(Some(host)).await;
+            // A sleeper imports its libraries only now. The command waits for that, while one request gives up after 30 s (NB0417).
+            let moved = cluster.nbos(&["handover", &kernel.id, "--to", host]).await;
+            assert_eq!(moved.code, Some(0), "{}", moved.stderr);
+            assert_eq!(kernel.executor().await, *host);
         }
         let mut cells = analysis.open(Framing::V1).await;
         holds(&mut cells, &OF_ANALYSIS).await;
