@@ -25,6 +25,16 @@ def test_an_alias_needs_no_walk(session: Watched, size: int) -> None:
     assert fails(session, checks) == "[]"
 
 
+def test_an_alias_into_large_arrays_needs_no_walk_and_hides_no_write(session: Watched) -> None:
+    session.run(TREE.format(300) + "; import numpy as np; root[2].set('w', np.zeros(8_000_000))")
+    session.looks()
+    for code in ("root[2]", "weights = root[2].get('w')"):
+        session.run(code)
+        assert "cell:root" not in session.looks(), code
+    session.run("weights[5_000_000] = 3; last = root[-1]")
+    assert fails(session, ["weights is root[2].get('w')", "weights.sum() == 3", "last is root[-1]"]) == "[]"
+
+
 def test_a_tuple_of_the_group_is_not_taken_for_a_new_slice() -> None:
     check_beside_plain([TREE.format(400) + "; pairs = [(root[1], root[2])]", "pair = pairs[0]", CRASH, "pair is pairs[0]"])
 

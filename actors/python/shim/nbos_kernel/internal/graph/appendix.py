@@ -22,14 +22,10 @@ from nbos_kernel.internal.objects import scanner
 from nbos_kernel.objects.survey import MANY
 from nbos_kernel.wire.delta import Packed, append
 
-# With more bytes for each object, the standbys' second load would cost more than the appendix saves.
-_BYTES_PER_OBJECT = 20_000
-
 
 def prepare(group: Group, memo: Any, packed: Packed) -> None:
     """The group is about to be sent as `packed`."""
-    size = sum(it["size"] for it in packed.buffers)
-    if seals.is_worth(group) and not (group.pins or group.facts.identities) and size < _BYTES_PER_OBJECT * len(group.facts.tokens):
+    if seals.is_worth(group) and not (group.pins or group.facts.identities):
         memo = memo.copy()
         group.packed, group.numbers = packed, {token: memo[token][0] for token in group.facts.tokens if token in memo}
 
