@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from beside import check_beside_plain
 from replica import Child, Manifest
 
 pytest.importorskip("torch")
@@ -18,3 +19,8 @@ def test_the_cell_that_imports_torch_may_set_its_threads() -> None:
     finally:
         first.end()
         second.end()
+
+
+def test_a_question_for_gpus_opens_no_more_libraries_than_on_a_plain_kernel() -> None:
+    hook = "import sys, torch; opened = []; sys.addaudithook(lambda event, it: event == 'ctypes.dlopen' and opened.append(it))"
+    check_beside_plain([f"{hook}; torch.cuda.is_available(); print(opened)"])

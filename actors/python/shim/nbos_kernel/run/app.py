@@ -125,7 +125,9 @@ def main(argv: list[str] | None = None) -> None:
     args = parser.parse_args(argv)
     _close_stdin()
     # torch.cuda.is_available() in a cell without GPUs would else start CUDA, which reads CUDA_VISIBLE_DEVICES once only.
-    os.environ.setdefault("PYTORCH_NVML_BASED_CUDA_CHECK", "1")
+    # A host without real GPUs has no NVML, and each step of an optimizer would search for it again.
+    if "CUDA_VISIBLE_DEVICES" in os.environ:
+        os.environ.setdefault("PYTORCH_NVML_BASED_CUDA_CHECK", "1")
     load()
     VISIBLE.watch()
     environment.enter()
