@@ -117,7 +117,7 @@ bench-state *parts:
     cargo build --release -p nbos
     target/python-suites/bin/python -B integration/benches/sessions/state.py target/release/nbos target/python-libraries/bin/python {{parts}}
 
-# measures everyday notebooks beside jupyter_server, in a release build, a quarter of an hour; writes docs/internals/results/everyday.md
+# measures everyday notebooks beside jupyter_server, in a release build, 35 minutes; writes docs/internals/results/everyday.md
 bench-everyday *names:
     .ci/python --environments suites compiled pandas2
     cargo build --release -p nbos

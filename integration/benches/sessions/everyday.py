@@ -9,8 +9,10 @@ A session is a file in everyday/, whose cells end at lines `# %%`. Its first cel
 from __future__ import annotations
 
 import csv
+import statistics
 import sys
 import tempfile
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -24,13 +26,16 @@ MODES = {PAUSES: ("with pauses", 1.25), RUN_ALL: ("Run All", 1.25), NO_PAGES: ("
 # A pause ends early when nothing works any more, because a longer one would change nothing.
 PAUSE, QUIET = 1.5, 0.2
 SLOWEST = 15
+ROUNDS = 3
 
 INTRODUCTION = """# What everyday sessions cost
 
-Whole notebooks run once on jupyter_server ("plain") and once in each mode on three nbos nodes, all on one machine. So
+Whole notebooks run on jupyter_server ("plain") and in three modes on three nbos nodes, all on one machine. So
 nbos stores every byte three times on one disk, and its standbys share the cores with the cell. The notebooks are in
 `integration/benches/sessions/everyday/`. nbos was tuned with the half `tuned`. The half `unseen` was written later,
 and only its `citations` and `requests` were used for tuning.
+
+The machine's speed drifts, so the servers take turns with each notebook. A cell's time is its median of three rounds.
 
 A cell is *fast* if it takes at most 1.1 times its plain time plus 100 ms. A pause lasts until the server is idle, and
 1.5 s at most. Run All sends all cells at once. Imports are not counted, and the standbys finish theirs before the next
@@ -44,21 +49,23 @@ class Cell:
     half: str
     session: str
     code: str
-    replies: dict[str, Reply] = field(default_factory=dict)
+    replies: dict[str, list[Reply]] = field(default_factory=dict)
+
+    def seconds(self, mode: str) -> float:
+        return statistics.median(reply.seconds for reply in self.replies[mode])
 
     def is_fast(self, mode: str) -> bool:
-        return self.replies[mode].seconds <= 1.1 * self.replies[PLAIN].seconds + 0.1
+        return self.seconds(mode) <= 1.1 * self.seconds(PLAIN) + 0.1
 
     def differs(self, mode: str) -> bool:
-        own, plain = self.replies[mode], self.replies[PLAIN]
-        return (own.stdout, own.shown) != (plain.stdout, plain.shown)
+        return any((own.stdout, own.shown) != (plain.stdout, plain.shown) for own, plain in zip(self.replies[mode], self.replies[PLAIN]))
 
     def title(self) -> str:
         first = self.code.splitlines()[0][:60]
         return first if first == self.code else f"{first} …"
 
     def milliseconds(self) -> list[str]:
-        return [f"{1000 * reply.seconds:.0f}" for reply in self.replies.values()]
+        return [f"{1000 * self.seconds(mode):.0f}" for mode in self.replies]
 
 
 class Notebook:
@@ -82,27 +89,32 @@ class Notebook:
         if mode == NO_PAGES:
             kernel.run("assert __import__('os').environ['NBOS_SCANNER'] == 'no-pages'")
         kernel.delete()
+        server.rest(QUIET)
         for cell, reply in zip(self.cells, replies):
-            cell.replies[mode] = reply
+            cell.replies.setdefault(mode, []).append(reply)
             if cell.differs(mode):
                 print(f"{cell.title()} differs:\n{cell.replies[PLAIN]}\n{reply}", file=sys.stderr)
         print(self.name, mode, *(f"{1000 * reply.seconds:.0f}" for reply in replies), file=sys.stderr)
 
 
-def measure(nbos: Path, notebooks: list[Notebook], mode: str) -> None:
-    for python in dict.fromkeys(it.python for it in notebooks):
-        # The system's temporary directory may be in memory.
-        with tempfile.TemporaryDirectory(dir=ROOT / "target") as folder:
+def measure(nbos: Path, python: Path, notebooks: list[Notebook], modes: list[str]) -> None:
+    # The system's temporary directory may be in memory.
+    with tempfile.TemporaryDirectory(dir=ROOT / "target") as folder, ExitStack() as running:
+        servers: dict[str, Server] = {}
+        for mode in (PLAIN, *modes):
+            if mode == RUN_ALL and PAUSES in servers:
+                servers[mode] = servers[PAUSES]
+                continue
             server = jupyter(python, Path(folder, mode)) if mode == PLAIN else cluster(nbos, python, Path(folder, mode))
             server.variables |= {"HF_HUB_OFFLINE": "1"} | ({"NBOS_SCANNER": "no-pages"} if mode == NO_PAGES else {})
-            with server:
-                for notebook in notebooks:
-                    if notebook.python == python:
-                        notebook.run(server, mode)
+            servers[mode] = running.enter_context(server)
+        for notebook in notebooks * ROUNDS:
+            for mode, server in servers.items():
+                notebook.run(server, mode)
 
 
 def seconds(cells: list[Cell], mode: str) -> float:
-    return sum(cell.replies[mode].seconds for cell in cells)
+    return sum(cell.seconds(mode) for cell in cells)
 
 
 def result(name: str, cells: list[Cell], mode: str) -> list[object]:
@@ -118,7 +130,7 @@ def report(notebooks: list[Notebook], modes: list[str]) -> str:
     parts = {"all": cells} | {half: [cell for cell in cells if cell.half == half] for half in HALVES}
     results = [result(name, part, mode) for name, part in parts.items() if part for mode in modes]
     sessions = [[it.half, it.name, len(it.cells), *(f"{seconds(it.cells, mode):.1f}" for mode in (PLAIN, *modes))] for it in notebooks]
-    slowest = sorted(cells, key=lambda it: it.replies[PLAIN].seconds - it.replies[modes[0]].seconds)[:SLOWEST]
+    slowest = sorted(cells, key=lambda it: it.seconds(PLAIN) - it.seconds(modes[0]))[:SLOWEST]
     return (
         "\n## Results\n"
         + table(["half", "cells", "mode", "fast cells, at least 90 %", "all cells, to plain", "at most", "different outputs"], results)
@@ -136,8 +148,8 @@ def main() -> None:
         raise SystemExit(f"there is no session or mode {', '.join(unknown)}")
     notebooks = [it for it in every if chosen & {it.name, it.half}] or every
     modes = [mode for mode in MODES if mode in chosen] or list(MODES)
-    for mode in (PLAIN, *modes):
-        measure(nbos, notebooks, mode)
+    for python in dict.fromkeys(it.python for it in notebooks):
+        measure(nbos, python, [it for it in notebooks if it.python == python], modes)
     print(tables := report(notebooks, modes))
     if not chosen:
         write("everyday.md", head + tables)
