@@ -220,10 +220,26 @@ def test_everything_is_hashed_where_seccomp_refuses_the_call() -> None:
     in_fork(work)
 
 
-def test_memory_that_linux_counts_as_pinned_is_always_hashed() -> None:
+def test_a_written_buffer_is_hashed_while_a_direct_read_may_be_under_way() -> None:
+    written, other = tracked(), tracked()
+    try:
+        direct = os.open(__file__, os.O_RDONLY | os.O_DIRECT)
+    except OSError:
+        pytest.skip("this file system has no direct reads")
+    with open(direct):
+        pages.code_runs()
+        os.readv(direct, [memoryview(written)[PAGE : 2 * PAGE]])
+        assert [hashed(written), hashed(written), hashed(other)] == [len(written), len(written), 0]
+    assert hashed(written) and not hashed(written)
+
+
+@pytest.mark.parametrize("keeps_privileges", [False, True])
+def test_memory_that_io_uring_has_pinned_is_always_hashed(keeps_privileges: bool) -> None:
     def work() -> None:
-        drop_privileges()  # Linux does not count what io_uring pins for root
+        if not keeps_privileges:
+            drop_privileges()  # Linux does not count what io_uring pins for root
         data, ring = tracked(1 << 20), LIBC.syscall(425, 1, (WORD * 15)())
+        pages.code_runs()
         assert LIBC.syscall(427, ring, 0, (WORD * 2)(address(data) + 8 * PAGE, PAGE), 1) == 0  # io_uring_register
         assert hashed(data) == hashed(data) == len(data)
 

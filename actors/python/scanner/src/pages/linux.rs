@@ -5,6 +5,7 @@ use std::io::{self, BufRead, BufReader};
 use std::mem::ManuallyDrop;
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::fs::MetadataExt;
+use std::time::{Duration, Instant};
 
 use super::sys::{self, Filter, Request};
 use super::{Span, common};
@@ -40,6 +41,9 @@ pub(super) const HUGE: Filter = Filter {
 
 /// CUDA is asked about one address in so many bytes, which costs a small part of hashing them.
 const CUDA_STEP: usize = 256 << 10;
+
+/// A search of the open files takes 0.3 ms, which is too long for each of a model's buffers.
+const SEARCH_LASTS: Duration = Duration::from_millis(10);
 
 pub(super) struct Linux {
     faults: Descriptor,
@@ -122,19 +126,48 @@ fn identity(file: &File) -> io::Result<[u64; 2]> {
 }
 
 /// Whether a device may write to some of these pages, which no protection notices. Pinning a page counts as a write, so it is enough to ask
-/// about pages that have just been protected.
-pub(super) fn may_be_pinned(spans: &[Span]) -> bool {
+/// about pages that have just been protected. `searched` is the last time at which no open file could pin any.
+pub(super) fn may_be_pinned(spans: &[Span], searched: &mut Option<Instant>) -> bool {
     // The address is unknown to CUDA, CUDA has not started, its library is a stub, or there is no GPU.
     const NOT_OF_CUDA: [i32; 4] = [1, 3, 34, 100];
     // Linux counts the pages that RDMA and io_uring have pinned, but does not say which they are.
     let status = fs::read("/proc/self/status").unwrap_or_default();
     let status = String::from_utf8_lossy(&status);
-    let pinned = status.lines().find_map(|line| line.strip_prefix("VmPin:"));
+    if searched.is_none_or(|at| at.elapsed() > SEARCH_LASTS) {
+        let descriptors = field(&status, "FDSize:").and_then(|it| it.parse().ok());
+        *searched = descriptors
+            .is_some_and(|count| !(0..count).any(may_pin_uncounted))
+            .then(Instant::now);
+    }
     let mut addresses = spans
         .iter()
         .flat_map(|span| span.clone().step_by(CUDA_STEP).chain([span.end - 1]));
-    pinned.map(str::trim) != Some("0 kB")
+    field(&status, "VmPin:") != Some("0 kB")
+        || searched.is_none()
         || sys::cuda_memory_query().is_some_and(|query| addresses.any(|address| !NOT_OF_CUDA.contains(&query(address))))
+}
+
+/// Linux counts neither the pages of a direct read that is under way, nor the buffers that root has registered with io_uring.
+fn may_pin_uncounted(descriptor: RawFd) -> bool {
+    const WRITE_ONLY: i32 = 1;
+    const READ_WRITE: i32 = 2;
+    const DIRECT: i32 = if cfg!(target_arch = "aarch64") {
+        0o200_000
+    } else {
+        0o40_000
+    };
+    match sys::status_flags(descriptor) {
+        // A ring has no other flag, unlike files and most sockets.
+        Ok(READ_WRITE) => {
+            let info = fs::read(format!("/proc/self/fdinfo/{descriptor}")).unwrap_or_default();
+            field(&String::from_utf8_lossy(&info), "UserBufs:").is_some_and(|count| count != "0")
+        }
+        flags => flags.is_ok_and(|flags| flags & (DIRECT | WRITE_ONLY) == DIRECT),
+    }
+}
+
+fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    text.lines().find_map(|line| line.strip_prefix(name)).map(str::trim)
 }
 
 fn open_faults() -> io::Result<File> {

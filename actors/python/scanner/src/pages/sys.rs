@@ -11,6 +11,7 @@ unsafe extern "C" {
     safe fn getpagesize() -> c_int;
     fn syscall(number: c_long, ...) -> c_long;
     fn ioctl(descriptor: c_int, request: c_ulong, ...) -> c_int;
+    fn fcntl(descriptor: c_int, command: c_int, ...) -> c_int;
     fn madvise(start: usize, len: usize, advice: c_int) -> c_int;
     fn dlopen(name: *const c_char, flags: c_int) -> *mut c_void;
     fn dlsym(library: *mut c_void, name: *const c_char) -> *mut c_void;
@@ -76,6 +77,12 @@ pub(super) fn scan(pagemap: RawFd, span: &Span, Filter { all, none, any }: Filte
         start = if count < room { span.end } else { regions[room - 1][1] };
     }
     Ok(found)
+}
+
+/// The status flags of an open file: `F_GETFL` of fcntl(2).
+pub(super) fn status_flags(descriptor: RawFd) -> io::Result<c_int> {
+    // SAFETY: the command takes no pointer and changes nothing, whoever owns the descriptor.
+    checked(unsafe { fcntl(descriptor, 3) })
 }
 
 /// Both kinds of advice only make later accesses faster, so a refusal does no harm.

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::time::Instant;
 
 use super::linux::{self, Linux};
 use super::records::Records;
@@ -24,6 +25,7 @@ pub(crate) struct Tracker {
     page: usize,
     looks: u64,
     runs: u64,
+    searched: Option<Instant>,
     /// The buffer of the last look, if all its pages were protected then.
     open: Option<Span>,
     /// The buffers that the last runs have rewritten, by start and end.
@@ -53,6 +55,7 @@ impl Tracker {
             page: sys::page_size(),
             looks: 0,
             runs: 0,
+            searched: None,
             open: None,
             rewrites: BTreeMap::new(),
         })
@@ -108,6 +111,7 @@ impl Tracker {
     /// The notebook's code begins or goes on.
     pub(super) fn code_runs(&mut self) {
         self.runs += 1;
+        self.searched = None;
         self.rewrites
             .retain(|(start, end), rewrites| rewrites.bytes > (end - start) / 2);
         for (&(start, end), rewrites) in &mut self.rewrites {
@@ -182,7 +186,7 @@ impl Tracker {
             self.watched.remove(span);
             self.linux.protect(span)
         });
-        if linux::may_be_pinned(written) {
+        if linux::may_be_pinned(written, &mut self.searched) {
             protected = Err(io::ErrorKind::ResourceBusy.into());
         }
         if protected.is_err() {
