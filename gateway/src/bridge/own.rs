@@ -4,7 +4,7 @@
 //! have not handled yet of the old one.
 
 use bytes::Bytes;
-use nbos_protocol::internal::{Coded, ErrorCode};
+use nbos_protocol::internal::{Coded, ErrorCode, OUTPUT_MISSED};
 use nbos_protocol::time::{iso8601, now_us};
 use nbos_protocol::{Channel, JupyterMessage};
 use nbos_web::Error;
@@ -37,24 +37,26 @@ pub(crate) fn failed_execute(
 
 /// A line on stderr, shown with the output of `parent`.
 pub(crate) fn notice(session: &str, parent: &Bytes, notice: &Notice) -> JupyterMessage {
-    let text = match notice {
-        Notice::OutputLost => &output_lost("it is no longer held by the kernel's host"),
-        Notice::Silence(line) => line,
-    };
-    stderr(session, parent, text)
+    match notice {
+        Notice::OutputLost => output_lost(session, parent, "it is no longer held by the kernel's host"),
+        Notice::Silence(line) => stderr(session, parent, line),
+    }
 }
 
 /// What a client is told that did not read its output in time.
 pub(crate) fn dropped(session: &str, parent: &Bytes) -> JupyterMessage {
-    stderr(
-        session,
-        parent,
-        &output_lost("this client reads more slowly than the kernel writes"),
-    )
+    output_lost(session, parent, "this client reads more slowly than the kernel writes")
 }
 
-fn output_lost(why: &str) -> String {
-    format!("[{}] output lost: {why}\n", ErrorCode::OutputLost)
+fn output_lost(session: &str, parent: &Bytes, why: &str) -> JupyterMessage {
+    JupyterMessage {
+        metadata: OUTPUT_MISSED.into(),
+        ..stderr(
+            session,
+            parent,
+            &format!("[{}] output lost: {why}\n", ErrorCode::OutputLost),
+        )
+    }
 }
 
 /// Said once a cell: what this message of a widget had in buffers did not reach the page.

@@ -3,6 +3,9 @@
 /// The metadata of the notice that stands in the place of outputs which are not kept.
 pub const OUTPUT_GAP: &str = r#"{"nbos":{"gap":true}}"#;
 
+/// The metadata of a notice to one client that it may lack outputs.
+pub const OUTPUT_MISSED: &str = r#"{"nbos":{"missed":true}}"#;
+
 /// The `kind` of the item in a kernel's `work` that names the work which holds or awaits GPUs.
 pub const LEASE_ITEM: &str = "lease";
 

@@ -1,20 +1,13 @@
 //! Tells one client again what a cell has shown.
 
 use bytes::Bytes;
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{ErrorCode, OUTPUT_MISSED};
 use nbos_protocol::{CellOutput, Channel, EventBody, JupyterMessage, Origin};
 
 use super::{Clients, place_of};
 use crate::core::turn::Cell;
-use crate::core::{Action, Recipients, Step};
+use crate::core::{Action, Micros, Recipients, Step};
 use crate::state::{NumberedOutput, Outcome};
-
-pub(super) fn may_be_missing() -> String {
-    format!(
-        "[{}] output lost: not all that this cell has shown is kept, so some of it may be missing here, or stand twice\n",
-        ErrorCode::OutputLost
-    )
-}
 
 /// The outputs of a cell that a client has. They matter where not all are kept: the client may have more than the kernel.
 #[derive(Clone, Copy)]
@@ -64,7 +57,7 @@ impl Clients {
         };
         let first = match are_all {
             true => self.clear_output(header.clone(), now),
-            false => self.stderr(Some(header.clone()), &may_be_missing(), now),
+            false => self.may_be_missing(header, now),
         };
         Self::tell_missed(client, None, first, step);
         for output in outputs {
@@ -80,6 +73,17 @@ impl Clients {
             }
             self.name_session(&mut message);
             Self::tell_missed(client, Some(place_of(msg_id, output)), message, step);
+        }
+    }
+
+    pub(super) fn may_be_missing(&mut self, header: &Bytes, now: Micros) -> JupyterMessage {
+        let text = format!(
+            "[{}] output lost: not all that this cell has shown is kept, so some of it may be missing here, or stand twice\n",
+            ErrorCode::OutputLost
+        );
+        JupyterMessage {
+            metadata: OUTPUT_MISSED.into(),
+            ..self.stderr(Some(header.clone()), &text, now)
         }
     }
 

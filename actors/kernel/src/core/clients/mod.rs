@@ -16,7 +16,6 @@ use nbos_protocol::{CellOutput, CellSeq, Channel, EventBody, JupyterMessage, Ker
 use super::turn::{Cell, follow};
 use super::{Action, Micros, Recipients, Step, Turn};
 use crate::state::{NumberedOutput, Outcome, ReplicaNumber};
-use missed::may_be_missing;
 use states::Recovery;
 
 pub(super) use missed::Has;
@@ -261,7 +260,7 @@ impl Clients {
             if outcome.is_whole() {
                 return self.tell_outcome(origin, outcome, Has::Unknown, step);
             }
-            let message = self.stderr(Some(outcome.reply.parent_header.clone()), &may_be_missing(), step.now);
+            let message = self.may_be_missing(&outcome.reply.parent_header, step.now);
             Self::tell_missed(origin, None, message, step);
         }
         for output in outcome

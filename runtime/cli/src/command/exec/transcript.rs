@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{ErrorCode, OUTPUT_GAP, OUTPUT_MISSED};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -74,9 +74,10 @@ impl Transcript {
             .and_then(|it| it.split(FOR_CELLS).next())
             .unwrap_or_default()
             .trim();
+        let is_loss = [OUTPUT_GAP, OUTPUT_MISSED].contains(&message.metadata.to_string().as_str());
         if message.msg_type() == "execute_reply" {
             self.reply = Some(content.clone());
-        } else if message.msg_type() == "clear_output" || notice.contains(ErrorCode::OutputLost.as_str()) {
+        } else if message.msg_type() == "clear_output" || is_loss {
             // A replay begins with one of these. The numbers say whether anything is lost for this client.
             if self.replay == Replay::Awaited {
                 self.replay = Replay::Begun;
@@ -136,6 +137,24 @@ mod tests {
             }
         };
         messages.chars().map(show).collect()
+    }
+
+    #[test]
+    fn a_replay_begins_with_a_marked_notice_and_not_with_its_words() {
+        let mut notice = Message::request(
+            Channel::Iopub,
+            "stream",
+            "",
+            None,
+            json!({"text": "[NB0515] output lost"}),
+        );
+        let mut transcript = Transcript::default();
+        transcript.connected(Replay::Awaited);
+        assert!(matches!(transcript.take(&notice), Step::Write { .. }));
+        assert_eq!(shown(&mut transcript, "5"), "");
+        notice.metadata = serde_json::from_str(OUTPUT_MISSED).unwrap();
+        assert_eq!(transcript.take(&notice), Step::Nothing);
+        assert_eq!(shown(&mut transcript, "5"), "5");
     }
 
     #[test]
