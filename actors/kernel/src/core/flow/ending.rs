@@ -125,15 +125,19 @@ impl Core {
             self.passes.drop_after(arrival);
         }
         let (header, last_number) = (cell.header().clone(), cell.last_output());
+        if last_number == 0 {
+            // A process can die before its first message has left it.
+            self.tell_busy();
+        }
         self.clients.end_progress(&mut self.turn, &mut self.step);
         if let Some(cell) = self.turn.cell_mut() {
             cell.enter(Phase::Committing { seq }, self.step.now);
         }
         self.gpus.give_back(&mut self.step);
-        self.propose_cut(seq, self.log.state().epoch(), header, reason, cause, last_number);
+        self.propose_cut(seq, self.log.state().epoch(), header, reason, cause, Some(last_number));
     }
 
-    /// `last_number` is the number of the cell's last output, or 0 when that is not known.
+    /// `last_number` is the number of the cell's last output, if that is known.
     pub(super) fn propose_cut(
         &mut self,
         seq: CellSeq,
@@ -141,7 +145,7 @@ impl Core {
         header: bytes::Bytes,
         reason: AbortReason,
         cause: Option<String>,
-        last_number: u64,
+        last_number: Option<u64>,
     ) {
         let mut evalue = format!("{}: {}", reason.code(), reason.explanation());
         if let Some(cause) = cause {
@@ -159,7 +163,7 @@ impl Core {
         aftermath::name_save_point(&mut reply, &self.log);
         let idle = self.clients.status(ExecutionState::Idle, header, now);
         // A successor does not know how far the lost executor's numbers went: these are beyond any.
-        let first = if last_number > 0 { last_number + 1 } else { u64::MAX - 1 };
+        let first = last_number.map_or(u64::MAX - 1, |last| last + 1);
         self.propose(Command::CellAborted(CellAborted {
             seq,
             epoch,

@@ -159,7 +159,7 @@ impl Core {
     /// Cuts the cell that runs by the log, and is not the one at hand.
     fn cut_logged_cell(&mut self, epoch: nbos_protocol::Epoch, reason: AbortReason) {
         if let Some(running) = self.log.state().running().cloned() {
-            self.propose_cut(running.seq, epoch, running.header, reason, None, 0);
+            self.propose_cut(running.seq, epoch, running.header, reason, None, None);
         }
     }
 
