@@ -15,7 +15,7 @@ pub use code::ErrorCode;
 pub use error::{Coded, CodedError};
 pub use gaps::{Gaps, LostCells, Unfinished};
 pub use group::{GROUP_RULE, is_group_name};
-pub use marks::{LEASE_ITEM, OUTPUT_GAP, OUTPUT_MISSED, PROMPT_ITEM};
+pub use marks::{LEASE_ITEM, OUTPUT_GAP, OUTPUT_MISSED, PROMPT_ITEM, SCRIPT_FIELD, is_script};
 pub use pin::{Pin, PinKind};
 pub use queue::{QueueMeta, is_failure, stops_on_error};
 pub use request::{GpuRequest, GpuRequestId, KernelReply, KernelRequest, RelocationRequest};

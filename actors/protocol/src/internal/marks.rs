@@ -6,6 +6,13 @@ pub const OUTPUT_GAP: &str = r#"{"nbos":{"gap":true}}"#;
 /// The metadata of a notice to one client that it may lack outputs.
 pub const OUTPUT_MISSED: &str = r#"{"nbos":{"missed":true}}"#;
 
+/// The field of `metadata.nbos` in a request that runs a script, whose user cannot follow advice about cells.
+pub const SCRIPT_FIELD: &str = "script";
+
+pub fn is_script(meta: &crate::RequestMeta) -> bool {
+    meta.field(SCRIPT_FIELD).is_some_and(|it| *it == true)
+}
+
 /// The `kind` of the item in a kernel's `work` that names the work which holds or awaits GPUs.
 pub const LEASE_ITEM: &str = "lease";
 

@@ -2,7 +2,7 @@
 
 use nbos_gpu::LeaseId;
 use nbos_gpu::internal::{Loss, Standing};
-use nbos_protocol::internal::{CodedError, ErrorCode, LEASE_ITEM, PROMPT_ITEM};
+use nbos_protocol::internal::{CodedError, ErrorCode, LEASE_ITEM, PROMPT_ITEM, is_script};
 use nbos_protocol::{GpuWish, Work, WorkItem};
 use nbos_python::{LeftOnDevice, Released};
 
@@ -194,7 +194,8 @@ impl Core {
 
     /// The lines that say why the waiting cell needs GPUs, and how it could do without them.
     pub(super) fn explain_wait(&self) -> Option<String> {
-        let why = format!("[nbos] why it needs a GPU: {}.", self.turn.cell()?.needs().why());
+        let cell = self.turn.cell().filter(|it| !is_script(it.meta()))?;
+        let why = format!("[nbos] why it needs a GPU: {}.", cell.needs().why());
         let has_cuda = self.residue.cuda_gpus(&self.process).is_some();
         if !has_cuda || !self.facts().process_is_kept() && !self.residue.has_left_memory(&self.process) {
             return Some(format!(

@@ -113,7 +113,8 @@ impl Core {
             )
         } else if is_queued {
             let limit = crate::core::span(self.gpus.timeout() / 1_000_000);
-            format!("[nbos] it waits for {limit} at most\n{}", self.explain_wait()?)
+            let advice = self.explain_wait().unwrap_or_default();
+            format!("[nbos] it waits for {limit} at most\n{advice}")
         } else {
             return Some(format!("{place}; {}", self.gpus.work.outlook()));
         };

@@ -212,9 +212,13 @@ impl Solo {
 
     /// A client sends a cell that needs so many GPUs.
     pub(super) fn submit(&mut self, id: &str, gpus: u32) -> Option<KernelReply> {
+        self.submit_with(id, &json!({"gpus": gpus}))
+    }
+
+    pub(super) fn submit_with(&mut self, id: &str, meta: &Value) -> Option<KernelReply> {
         let header = json!({"msg_id": id, "msg_type": "execute_request", "session": "client"});
         let mut message = JupyterMessage::build(&header, Bytes::from_static(b"{}"), &json!({"code": "x"}));
-        message.metadata = json!({"nbos": {"gpus": gpus}}).to_string().into();
+        message.metadata = json!({"nbos": meta}).to_string().into();
         self.ask(KernelRequest::Submit {
             origin: Origin {
                 gateway: NodeName::from("g"),

@@ -407,3 +407,31 @@ fn a_notice_while_the_end_of_a_cell_is_committed_hides_nothing_of_that_end() {
         assert!(kernel.numbered.is_sorted_by(|a, b| a < b), "{:?}", kernel.numbered);
     }
 }
+
+/// A gateway takes a high first number for a sign of lost outputs: it holds the reply back, and warns its client.
+#[test]
+fn a_cell_whose_process_died_before_its_first_message_lacks_no_output() {
+    let mut kernel = Solo::new();
+    kernel.submit("a", 0);
+    kernel.commit();
+    kernel.python_starts();
+    assert_eq!(kernel.ran(), ["a"]);
+    dies(&mut kernel);
+    kernel.commit();
+    let mut heard = kernel.heard();
+    heard.retain(|it| it.ends_with(" a"));
+    assert_eq!(heard, ["busy a", "error a", "execute_reply a", "idle a"]);
+    assert_eq!(kernel.numbered, [1, 2]);
+}
+
+#[test]
+fn a_waiting_script_gets_no_advice_about_cells() {
+    for is_script in [false, true] {
+        let mut kernel = Solo::new();
+        kernel.submit_with("a", &json!({"gpus": 1, "script": is_script}));
+        kernel.leased("a", Err(ErrorCode::NoRoomForGpus));
+        kernel.wait(20);
+        assert!(kernel.said("it waits for") > 0);
+        assert_eq!(kernel.said("%%gpu 0") == 0, is_script);
+    }
+}

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use anyhow::Context;
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{ErrorCode, SCRIPT_FIELD};
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -115,7 +115,9 @@ impl Script<'_> {
                     msg_id: msg_id.to_owned(),
                     ..Execute::new(code)
                 };
-                (cell.request(session), Replay::NotAsked)
+                let mut request = cell.request(session);
+                request.metadata["nbos"][SCRIPT_FIELD] = true.into();
+                (request, Replay::NotAsked)
             }
             None => (
                 Message::request(Channel::Shell, "nbos_follow_request", session, Some(msg_id), json!({})),

@@ -13,9 +13,6 @@ use crate::client::Message;
 /// The media type of the pieces of `runner.py`.
 const PIECE: &str = "application/vnd.nbos.script+json";
 
-/// From these words on, a notice has advice that only a notebook can follow.
-const FOR_CELLS: &str = "[nbos] why it needs a GPU";
-
 #[derive(Default)]
 pub(super) struct Transcript {
     /// The number of the next piece.
@@ -70,10 +67,7 @@ impl Transcript {
             "display_data" => content["data"]["text/plain"].as_str(),
             _ => None,
         };
-        let notice = notice
-            .and_then(|it| it.split(FOR_CELLS).next())
-            .unwrap_or_default()
-            .trim();
+        let notice = notice.unwrap_or_default().trim();
         let is_loss = [OUTPUT_GAP, OUTPUT_MISSED].contains(&message.metadata.to_string().as_str());
         if message.msg_type() == "execute_reply" {
             self.reply = Some(content.clone());
