@@ -65,7 +65,10 @@ fn a_kernel_without_a_process_is_dead_once_its_cells_have_said_so() {
     }
     kernel.commit();
     let heard = kernel.heard();
-    assert_eq!(heard, ["busy", "error a", "execute_reply a", "idle a", "dead"]);
+    assert_eq!(
+        heard,
+        ["busy", "busy a", "error a", "execute_reply a", "idle a", "dead"]
+    );
 }
 
 /// Front ends take a new session id for a restart, and drop what came before it.
