@@ -233,6 +233,8 @@ OF_TORCH = {
     "torch.set_autocast_cache_enabled(False)": "torch.is_autocast_cache_enabled()",
     "torch.autograd.set_multithreading_enabled(False);": "torch.autograd.is_multithreading_enabled()",
     "torch.sparse.check_sparse_tensor_invariants.enable()": "torch.sparse.check_sparse_tensor_invariants.is_enabled()",
+    "torch.compiler.set_stance('force_eager');": "torch._dynamo.eval_frame._stance.stance",
+    "from torch.serialization import set_crc32_options as sums; sums(False)": "torch.serialization.get_crc32_options()",
     "torch.backends.mkldnn.enabled = False": "torch.backends.mkldnn.enabled",
     "hook = torch.nn.modules.module.register_module_forward_hook(lambda net, given, out: out + 1)": "torch.nn.Identity()(1)",
 }
@@ -248,6 +250,30 @@ def test_options_and_global_hooks_of_torch_move_without_a_rule() -> None:
     pytest.importorskip("torch")
     asking = f"print({', '.join(OF_TORCH.values())})"
     check_beside_plain([*OF_TORCH, MOVE, asking, CRASH, asking, "hook.remove()", asking, MOVE, asking])
+
+
+BEHIND_WRAPPERS = {
+    "import multiprocessing as mp; mp.set_forkserver_preload(['json'])": "mp.forkserver._forkserver._preload_modules",
+    "import collections.abc as abc, numpy as np; abc.Sequence.register(np.ndarray);": "isinstance(np.ones(1), abc.Sequence)",
+    "import os; os.environ['B'] = 'b'; os.putenv('A', 'a'); os.unsetenv('B')": "os.popen('echo $A-$B').read(), os.getenv('A')",
+    "import pandas as pd, matplotlib.dates as dates, matplotlib.units as units; pd.plotting.register_matplotlib_converters()": (
+        "sorted((str(cls), type(it).__name__) for cls, it in units.registry.items())"
+    ),
+}
+
+
+@pytest.mark.parametrize("leave", [MOVE, CRASH])
+def test_options_behind_wrappers_and_entries_of_libraries_move(leave) -> None:
+    asking = f"print({', '.join(BEHIND_WRAPPERS.values())})"
+    back = "pd.plotting.deregister_matplotlib_converters(); os.environ['A'] = 'new'"
+    concise = "units.registry[np.datetime64] = dates.ConciseDateConverter()"
+    check_beside_plain([*BEHIND_WRAPPERS, leave, asking, back, leave, asking, concise, leave, asking])
+
+
+def test_a_followed_call_leaves_profilers_and_errors_as_they_are() -> None:
+    failing = "try:\n    mp.set_start_method('none')\nexcept ValueError as error:\n    print(error)"
+    own = "def mine(*_): pass\nsys.setprofile(mine); mp.set_executable('a'); print(sys.getprofile() is mine); sys.setprofile(None)"
+    check_beside_plain(["import sys, multiprocessing as mp; mp.set_executable('b'); print(sys.getprofile())", failing, own])
 
 
 def test_the_own_work_of_known_libraries_stays() -> None:

@@ -99,11 +99,15 @@ def around_imports(before: Callable[[str], None], after: Callable[[str], None]) 
     class Lock(machinery._ModuleLockManager):
         def __init__(self, name: str) -> None:
             super().__init__(name)
-            before(name)
+            # A package may ask for itself while it is imported, and the end of that request is not the end of its import.
+            self.is_new = name not in sys.modules
+            if self.is_new:
+                before(name)
 
         def __exit__(self, *error: object) -> None:
             super().__exit__(*error)
-            after(self._name)
+            if self.is_new:
+                after(self._name)
 
     machinery._ModuleLockManager = Lock
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import ctypes
+import itertools
 import os
 import time
 from typing import Any
@@ -66,6 +68,37 @@ class Environment(Setting):
         self._changes, self._seen = dict(value), _variables()
 
 
+class _Bypassed(Setting):
+    """The variables that ``os.putenv`` and ``os.unsetenv`` have changed. Children see them, but ``os.environ`` does not."""
+
+    key = "@environ.bypassed"
+
+    def __init__(self) -> None:
+        self._names: set[bytes] = set()
+
+    def unchanged(self, scope: Scope) -> bool:
+        if not scope.names.isdisjoint(("putenv", "unsetenv")):
+            # Compiled libraries keep notes about their process in variables with an underscore.
+            different = _of_process().items() ^ dict(os.environb).items()
+            self._names.update(name for name, _ in different if name[:1] != b"_" and name != NAME.encode())
+        return not self._names
+
+    def read(self) -> Any:
+        now = _of_process() if self._names else {}
+        return {name: now.get(name) for name in sorted(self._names)} or None
+
+    def write(self, value: Any) -> None:
+        for name in self._names | value.keys():
+            text = value.get(name, os.environb.get(name))
+            os.unsetenv(name) if text is None else os.putenv(name, text)
+        self._names = set(value)
+
+
+def _of_process() -> dict[bytes, bytes]:
+    table = ctypes.POINTER(ctypes.c_char_p).in_dll(ctypes.CDLL(None), "environ")
+    return dict(it.partition(b"=")[::2] for it in itertools.takewhile(bool, map(table.__getitem__, itertools.count())))
+
+
 def _variables() -> dict[str, str]:
     """The environment as the notebook has written it."""
     variables = dict(os.environ)
@@ -102,4 +135,4 @@ def _clock(seconds: int) -> str:
 
 def environment() -> list[Setting]:
     askers = Value("@gpu.askers", lambda: sorted(VISIBLE.askers), VISIBLE.askers.update)
-    return [askers, Environment(), Value("@timezone", _time_zone, _set_time_zone, rank=1)]
+    return [askers, Environment(), _Bypassed(), Value("@timezone", _time_zone, _set_time_zone, rank=1)]

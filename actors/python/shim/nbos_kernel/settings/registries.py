@@ -21,6 +21,7 @@ from typing import Any
 from nbos_kernel.compat import stdlib
 from nbos_kernel.objects.pins import Placeholder
 from nbos_kernel.settings.decimals import DecimalContext
+from nbos_kernel.settings.holders import is_plain
 from nbos_kernel.settings.module_table import ModuleTable
 from nbos_kernel.settings.modules import is_made_here, is_of_notebook
 from nbos_kernel.settings.places import PLACE_PREFIX, Scope
@@ -74,26 +75,28 @@ class Finders(Listed):
 
 
 class AbstractBases(Setting):
-    """``Sequence.register(Mine)``: classes of the notebook that count as subclasses of a library's abstract class."""
+    """``Sequence.register(Mine)``: classes that the notebook has made count as subclasses of a library's abstract class."""
 
     key = PLACE_PREFIX + "registry:abc"
     calls = frozenset({"register"})
 
     def __init__(self) -> None:
         self._bases: set[type] = set()
+        # A library's class travels only with a base beside which a cell has named it. Imports register the others.
+        self._named: set[tuple[type, type]] = set()
 
     def look(self, scope: Scope) -> None:
         if scope.reaches(self.calls):
-            for name in scope.names:
+            for name in (*scope.names, "collections.abc", "numbers", "io", "os", "contextlib", "typing", "importlib.abc"):
                 self._add(sys.modules.get(name))
+            for base in (it for it in self._bases if {"register", it.__name__} <= scope.names):
+                self._named.update((base, it) for it in stdlib.registered_with(base) if it.__name__ in scope.names and is_plain(it))
             self._now = self.read()
 
     def read(self) -> tuple[Any, ...]:
-        for name in ("collections.abc", "numbers", "io", "os", "contextlib", "typing", "importlib.abc"):
-            self._add(sys.modules.get(name))
         found = []
         for base in self._bases:
-            classes = [it for it in stdlib.registered_with(base) if is_made_here(it)]
+            classes = [it for it in stdlib.registered_with(base) if is_made_here(it) or (base, it) in self._named]
             if classes:
                 found.append((base.__module__, base.__qualname__, *sorted(classes, key=lambda it: it.__qualname__)))
         return tuple(sorted(found, key=lambda it: it[:2]))
@@ -104,10 +107,12 @@ class AbstractBases(Setting):
 
     def write(self, value: tuple[Any, ...]) -> None:
         for module, path, *classes in value:
-            base = functools.reduce(getattr, path.split("."), importlib.import_module(module))
+            base: Any = functools.reduce(getattr, path.split("."), importlib.import_module(module))
             for cls in classes:
                 if isinstance(cls, type):
                     base.register(cls)
+                    self._bases.add(base)
+                    self._named.update([(base, cls)] if is_plain(cls) else ())
 
 
 class Copyreg(Setting):

@@ -10,7 +10,7 @@ import collections
 import itertools
 import sys
 from collections.abc import Container, Iterable, Iterator
-from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
+from types import BuiltinFunctionType, CodeType, FrameType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
 from nbos_kernel.internal.settings import verdicts, writers
@@ -30,6 +30,11 @@ _TABLES: dict[type, str] = {dict: ITEM, collections.OrderedDict: ITEM, list: CON
 _MOST = 1000
 
 
+class _User(NamedTuple):
+    module: str
+    code: CodeType
+
+
 class _Noted(NamedTuple):
     path: Path
     holder: Any
@@ -38,7 +43,7 @@ class _Noted(NamedTuple):
     # The copy of a table.
     content: Any
     # The function that names the place, or None for the statement.
-    user: FunctionType | None
+    user: _User | None
 
 
 class Glance:
@@ -46,6 +51,8 @@ class Glance:
         self._noted: list[_Noted] = []
         # The attributes that code of the library stores, and only such code can tell.
         self._properties: list[Change] = []
+        # The assignments in functions that have run, with their globals.
+        self._stores: list[tuple[statements.Chain, dict[str, Any]]] = []
         self._seen: set[tuple[int, int]] = set()
         for code in codes:
             for it in (namespace.get(name, sys.modules.get(name)) for name in code.co_names):
@@ -56,19 +63,33 @@ class Glance:
                 elif type(it) not in ATOMS and _is_observed(it) and (path := holders.path_of(it)) is not None:
                     self._note(it, path, code, None)
 
+    def enter(self, frame: FrameType) -> None:
+        """The statement has come to this function."""
+        code = frame.f_code
+        owner = frame.f_locals.get("self") if code.co_varnames[:1] == ("self",) else None
+        path = holders.path_of(owner) if _is_observed(owner) else None
+        self._note_user(_User(frame.f_globals["__name__"], code), owner, path)
+        if _is_observed(sys.modules.get(frame.f_globals["__name__"])):
+            self._stores += [(it, frame.f_globals) for it in statements.chains(code) if it.use is statements.Use.SET]
+
     def changes(self) -> Iterator[Change]:
         """The changes that the notebook has asked for."""
+        self._properties += filter(None, itertools.starmap(_configured, self._stores))
         yield from (it for it in self._properties if holders.is_plain(ask(it.holder, PROPERTY, it.key)))
         for path, holder, name, before, content, user in self._noted:
             if not holders.is_same(ATTRIBUTE, before, now := holders.get(holder, ATTRIBUTE, name)):
-                if user is not None and _is_option(now) and _sets(user, name, is_table=False):
+                if (
+                    user is not None
+                    and (_is_option(now) or (type(now) is type(before) and _is_entry(now)))
+                    and _sets(user, name, is_table=False)
+                ):
                     yield Change(path, holder, ATTRIBUTE, name, before, now)
             elif content is not None:
                 for change, added in _differences(holders.below(path, ATTRIBUTE, name), now, content):
                     if all(map(_is_entry, added)) and (user is None or (added and _sets(user, name, is_table=True))):
                         yield change
 
-    def _note(self, holder: Any, path: Path, code: CodeType, user: FunctionType | None) -> None:
+    def _note(self, holder: Any, path: Path, code: CodeType, user: _User | None) -> None:
         if (id(holder), id(code)) in self._seen or len(self._noted) > _MOST:
             return
         self._seen.add((id(holder), id(code)))
@@ -91,7 +112,7 @@ class Glance:
             if is_a(value, ModuleType, type):
                 if _is_observed(value) and (own_path := holders.path_of(value)) is not None:
                     self._note(value, own_path, code, user)
-            elif type(value) in _TABLES:
+            elif type(value) in _TABLES or _is_registry(value):
                 self._noted.append(_Noted(path, holder, name, value, value.copy() if len(value) < tables.LARGEST else None, user))
             else:
                 if user is not None:
@@ -101,11 +122,13 @@ class Glance:
 
     def _call(self, function: FunctionType, owner: Any, path: Path | None) -> None:
         function = holders.functions_of(function)[-1]
-        name = function.__globals__.get("__name__", "")
-        if (module := sys.modules.get(name)) is not None and _is_observed(module):
-            self._note(module, (name, ()), function.__code__, function)
+        self._note_user(_User(function.__globals__.get("__name__", ""), function.__code__), owner, path)
+
+    def _note_user(self, user: _User, owner: Any, path: Path | None) -> None:
+        if (module := sys.modules.get(user.module)) is not None and _is_observed(module):
+            self._note(module, (user.module, ()), user.code, user)
             if owner is not None and path is not None:
-                self._note(owner, path, function.__code__, function)
+                self._note(owner, path, user.code, user)
 
 
 class Aliases:
@@ -139,6 +162,12 @@ class Aliases:
                 yield from found
 
 
+def _is_registry(it: Any) -> bool:
+    """Whether it is a dictionary whose class only adds methods."""
+    cls = type(it)
+    return cls.__bases__ == (dict,) and not holders.attributes(it) and vars(cls).keys() & vars(dict).keys() <= {"__doc__"}
+
+
 def _is_flat(table: Any) -> bool:
     """Whether a copy of the table shows each change of it."""
     return 0 < len(table) < tables.LARGEST and all(map(holders.is_fixed, table.items() if is_a(table, dict) else table))
@@ -158,13 +187,24 @@ def _is_property(holder: Any, name: str, code: CodeType) -> bool:
     return any(it.use is statements.Use.SET and it.names[-1] == name for it in statements.chains(code))
 
 
+def _configured(chain: statements.Chain, names: dict[str, Any]) -> Change | None:
+    """The option that an assignment gives to a module whose class keeps the values, such as a ``config`` of torch."""
+    it, rest = (names.get(chain.names[0]), chain.names[1:]) if chain.module is None else (sys.modules.get(chain.module), chain.names)
+    while type(it) is ModuleType and len(rest) > 1:
+        it, rest = vars(it).get(rest[0]), rest[1:]
+    cls: Any = type(it)
+    if not issubclass(cls, ModuleType) or type(cls.__setattr__) is not FunctionType or statements.CALLED in rest:
+        return None
+    return None if (path := holders.path_of(it)) is None else Change(path, it, PROPERTY, rest, MISSING, None)
+
+
 def _only_passes_on(code: CodeType) -> bool:
     return len(code.co_names) < THIN and statements.returns_nothing(code)
 
 
 def _differences(path: Path, table: Any, before: Any) -> Iterator[tuple[Change, list[Any]]]:
     """Each change has the objects that it has added."""
-    if _TABLES[type(table)] == CONTENT:
+    if _TABLES.get(type(table)) == CONTENT:
         old, now = set(map(id, before)), tuple(table)
         if len(now) != len(before) or not old.issuperset(map(id, now)):
             yield Change(path, table, CONTENT, None, tuple(before), now), [it for it in now if id(it) not in old]
@@ -174,9 +214,9 @@ def _differences(path: Path, table: Any, before: Any) -> Iterator[tuple[Change, 
                 yield Change(path, table, ITEM, key, was, value), [] if value is MISSING else [value]
 
 
-def _sets(function: FunctionType, name: str, *, is_table: bool) -> bool:
+def _sets(user: _User, name: str, *, is_table: bool) -> bool:
     """Whether the function stores an argument there, or has arguments and is called only for what it stores."""
-    code, found = function.__code__, writers.of((function.__globals__["__name__"],), name, is_table=is_table)
+    code, found = user.code, writers.of((user.module,), name, is_table=is_table)
     is_for_effect = code.co_name in found.setters and bool(code.co_varnames) and statements.returns_nothing(code)
     return (code.co_name in found.takers or is_for_effect) and not verdicts.is_named_as_own(name)
 
@@ -189,6 +229,8 @@ def _is_option(value: Any) -> bool:
 
 
 def _is_entry(value: Any) -> bool:
-    """A registry may also hold records, such as that of a font."""
+    """A registry may also hold records, such as that of a font, and objects that only have methods. A bare marker is no such thing."""
     own = holders.attributes(value)
-    return _is_option(value) or (not callable(value) and type(own) is dict and bool(own) and holders.is_plain(own))
+    if _is_option(value) or callable(value) or type(own) is not dict:
+        return _is_option(value)
+    return holders.is_plain(own) and (bool(own) or any(name[:1] != "_" for name in vars(type(value))))

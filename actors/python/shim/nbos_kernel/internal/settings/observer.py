@@ -18,6 +18,7 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 from nbos_kernel.compat import stdlib
+from nbos_kernel.internal.settings.calls import Calls, configures
 from nbos_kernel.internal.settings.census import Census, Change
 from nbos_kernel.internal.settings.glance import Aliases, Glance
 from nbos_kernel.internal.settings.verdicts import Evidence
@@ -55,6 +56,7 @@ class Observer:
         self.code: CodeType | None = None
         self._watches: list[watches.Watch] = []
         self._glance: Glance | None = None
+        self._calls: Calls | None = None
         self._is_import = False
         # The module that the running statement imports, and whether the notebook's own code has asked for it.
         self._importing: tuple[str, bool] | None = None
@@ -111,8 +113,14 @@ class Observer:
                 if self._watches and self._has_run:
                     self._collect({it.library for it in self._watches})
                 self._has_run = True
+            if configures(code, self._namespace):
+                self._calls = Calls(code, self._glance.enter)
+                self._calls.resume()
 
     def _ended(self, *, has_shown: bool) -> None:
+        if self._calls is not None:
+            self._calls.pause()
+            self._calls = None
         code, known, self.code, self._watches = self.code, self._watches, None, []
         glance, self._glance = self._glance, None
         if code is not None:
@@ -189,7 +197,7 @@ class Observer:
     # Imports.
 
     def _before_import(self, name: str) -> None:
-        if self.code is not None and self._importing is None and name not in sys.modules and name not in self._missing:
+        if self.code is not None and self._importing is None and name not in self._missing:
             self.guarded(self._begin_import, name)
 
     def _begin_import(self, name: str) -> None:
@@ -206,6 +214,8 @@ class Observer:
                 self.settle()
             return
         self._importing = name, is_asked
+        if self._calls is not None:
+            self._calls.pause()
         if self._has_run and (is_asked or self.census.is_small(package)):
             self._collect(None if is_asked else {package})
 
@@ -228,6 +238,8 @@ class Observer:
             if self.used:
                 self._is_armed = self._has_run = True
                 self.settle()
+        if self._calls is not None:
+            self._calls.resume()
 
     # The code of the notebook.
 
