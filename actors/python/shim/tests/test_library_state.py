@@ -266,7 +266,7 @@ BEHIND_WRAPPERS = {
 def test_options_behind_wrappers_and_entries_of_libraries_move(leave) -> None:
     asking = f"print({', '.join(BEHIND_WRAPPERS.values())})"
     back = "pd.plotting.deregister_matplotlib_converters(); os.environ['A'] = 'new'"
-    concise = "units.registry[np.datetime64] = dates.ConciseDateConverter()"
+    concise = "units.registry[np.datetime64] = dates.ConciseDateConverter(); os.environ['C'] = 'c'"
     check_beside_plain([*BEHIND_WRAPPERS, leave, asking, back, leave, asking, concise, leave, asking])
 
 

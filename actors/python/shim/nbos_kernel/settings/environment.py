@@ -9,6 +9,7 @@ import time
 from typing import Any
 
 from nbos_kernel.internal.project import renames
+from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.packages.environment import current
 from nbos_kernel.settings.places import Scope
 from nbos_kernel.settings.setting import Setting, Value
@@ -63,7 +64,7 @@ class Environment(Setting):
                 VISIBLE.choose(text)
             elif text is None:
                 os.environ.pop(name, None)
-            else:
+            elif os.environ.get(name) != text:  # the same text again would undo a later ``putenv``
                 os.environ[name] = text
         self._changes, self._seen = dict(value), _variables()
 
@@ -77,7 +78,7 @@ class _Bypassed(Setting):
         self._names: set[bytes] = set()
 
     def unchanged(self, scope: Scope) -> bool:
-        if not scope.names.isdisjoint(("putenv", "unsetenv")):
+        if not scope.names.isdisjoint(("putenv", "unsetenv")) and not Context.has_older_nodes:
             # Compiled libraries keep notes about their process in variables with an underscore.
             different = _of_process().items() ^ dict(os.environb).items()
             self._names.update(name for name, _ in different if name[:1] != b"_" and name != NAME.encode())
