@@ -256,7 +256,7 @@ BEHIND_WRAPPERS = {
     "import multiprocessing as mp; mp.set_forkserver_preload(['json'])": "mp.forkserver._forkserver._preload_modules",
     "import collections.abc as abc, numpy as np; abc.Sequence.register(np.ndarray);": "isinstance(np.ones(1), abc.Sequence)",
     "import os; os.environ['B'] = 'b'; os.putenv('A', 'a'); os.unsetenv('B')": "os.popen('echo $A-$B').read(), os.getenv('A')",
-    "import pandas as pd, matplotlib.dates as dates, matplotlib.units as units; pd.plotting.register_matplotlib_converters()": (
+    "from matplotlib import dates, units; from pandas.plotting import register_matplotlib_converters as prepare; prepare()": (
         "sorted((str(cls), type(it).__name__) for cls, it in units.registry.items())"
     ),
 }
@@ -265,7 +265,7 @@ BEHIND_WRAPPERS = {
 @pytest.mark.parametrize("leave", [MOVE, CRASH])
 def test_options_behind_wrappers_and_entries_of_libraries_move(leave) -> None:
     asking = f"print({', '.join(BEHIND_WRAPPERS.values())})"
-    back = "pd.plotting.deregister_matplotlib_converters(); os.environ['A'] = 'new'"
+    back = "import pandas as pd; pd.plotting.deregister_matplotlib_converters(); os.environ['A'] = 'new'"
     concise = "units.registry[np.datetime64] = dates.ConciseDateConverter(); os.environ['C'] = 'c'"
     check_beside_plain([*BEHIND_WRAPPERS, leave, asking, back, leave, asking, concise, leave, asking])
 

@@ -24,7 +24,7 @@ _MOST_EVENTS = 2000
 def configures(code: CodeType, namespace: dict[str, Any]) -> bool:
     """Whether the statement calls a function for its effect, and that function is named like a setter."""
     own = {name: it.__name__ if type(it := namespace.get(name)) is FunctionType else name for name in code.co_names}
-    named = {name for name, it in own.items() if it not in _RULED and not _VERBS.isdisjoint(it.split("_"))}
+    named = {name for name, it in own.items() if name not in _RULED and not _VERBS.isdisjoint(f"{name}_{it}".split("_"))}
     return bool(named) and any(
         it.use not in (statements.Use.READ, statements.Use.SET)
         and not named.isdisjoint(it.names[-1:])
