@@ -38,6 +38,11 @@ def backends_of_groups() -> list[Any]:
     return [] if groups is None else list(groups._world.pg_backend_config.values())
 
 
+def starts_compiler(function: Any) -> bool:
+    """Whether this built-in function hands all later frames of Python to the compiler."""
+    return getattr(function, "__name__", None) == "set_eval_frame"
+
+
 def is_of_compiler(names: dict[str, Any], name: Any) -> bool:
     """Whether ``torch.compile`` has put this name among the globals of a function. Only this process's compiled code reads it."""
     utils = sys.modules.get("torch._dynamo.utils")

@@ -61,6 +61,9 @@ class Capture:
         self._plan = Plan()
         self._before: set[str] = set()
         self._before_reads: set[str] = set()
+        # These names of the user's files and aliases lead to settings, but to no variable.
+        self._beyond: set[str] = set()
+        session.libraries.tell(self._widen)
         self._callbacks = unnamed.Callbacks(session.groups, session.namespace)
         self._of_callbacks: set[str] = set()
         # Set when something ran that no plan covers: the next capture looks at everything.
@@ -97,6 +100,7 @@ class Capture:
     def begin(self) -> Plan:
         """A new cell; its statements are added to the plan as IPython runs them."""
         self._plan, self._before, self._before_reads, self._of_callbacks = Plan(), set(), set(), set()
+        self._beyond = set()
         self._plain.begin()
         self._began, self._session.may_scan = time.perf_counter(), self._session.stale.is_understood
         self._session.deferred.begin()
@@ -160,6 +164,14 @@ class Capture:
                 _warn(text)
         IDENTITIES.let_go()
         self._is_looked_at = False
+
+    def _widen(self, more: Scope, has_imported: bool) -> None:
+        """The running cell has come to code with these names, or that code has imported a library."""
+        plan = self._plan
+        if has_imported or more.names - plan.names - self._before_reads or more.stores - plan.stores:
+            self._beyond |= more.names
+            plan.stores |= more.stores
+            self._session.places.midway(Scope(more.names, plan.texts, plan.stores))
 
     # After a cell.
 
@@ -400,7 +412,8 @@ class Capture:
 
     def _scope(self) -> Scope:
         plan = self._plan
-        return Scope(plan.names | self._before_reads, plan.texts, plan.stores, self._everything(), self._deep, self._whole)
+        near = plan.names | self._before_reads
+        return Scope(near | self._beyond, plan.texts, plan.stores, self._everything(), self._deep, self._whole, self._beyond - near)
 
     def _what_to_capture(self, names: Names, plain: bool) -> dict[str, str]:
         """The members to look at, each with its reason."""

@@ -114,6 +114,9 @@ class LibraryState(Setting):
     def listen(self) -> None:
         self._observer.listen(self._shell)
 
+    def tell(self, widen: Callable[[Scope, bool], None]) -> None:
+        self._observer.widen = widen
+
     def before(self, scope: Scope) -> None:
         self._observer.arm(scope)
 

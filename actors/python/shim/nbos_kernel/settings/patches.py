@@ -27,7 +27,7 @@ from nbos_kernel.objects.bytecode import code_stores
 from nbos_kernel.objects.classify import defines, is_a, is_notebook_class
 from nbos_kernel.objects.originals import MISSING, ORIGINALS, owner_of
 from nbos_kernel.objects.pins import Placeholder
-from nbos_kernel.settings.modules import TRACKED, is_made_here
+from nbos_kernel.settings.modules import TRACKED, is_made_here, is_own_module
 from nbos_kernel.settings.places import PLACE_PREFIX, Scope, is_equal_constant
 from nbos_kernel.settings.setting import Setting
 
@@ -101,6 +101,13 @@ class Patches(Setting):
             if id(owner) not in self._base:
                 self._note(owner)
 
+    def midway(self, scope: Scope) -> None:
+        self._stores |= scope.stores
+        self._texts, self._set = scope.texts, None
+        for owner in self._reached(scope):
+            if id(owner) not in self._base:
+                self._check(owner, scope)
+
     def look(self, scope: Scope) -> None:
         self._stores |= scope.stores
         self._texts, self._set = scope.texts, None
@@ -130,11 +137,9 @@ class Patches(Setting):
         """The installed modules and classes that the cell can name."""
         found: dict[int, Any] = {id(sys.modules["builtins"]): sys.modules["builtins"]}
         names, space = scope.names, self._namespace
+        starts = [space[name] for name in names if name in space] + [sys.modules[name] for name in names if name in sys.modules]
         if scope.everything:
-            starts = [it for it in list(space.values()) if is_a(it, types.ModuleType, type)]
-        else:
-            starts = [space[name] for name in names if name in space]
-            starts += [sys.modules[name] for name in names if name in sys.modules]
+            starts += [it for it in list(space.values()) if is_a(it, types.ModuleType, type)]
         if not names.isdisjoint(("type", "__class__", "__mro__", "mro", "__bases__")):
             starts += [type(it) for it in starts]
         starts += [owner for text in scope.texts for owner in _along(text)]
@@ -144,7 +149,7 @@ class Patches(Setting):
             if id(it) in found:
                 continue
             if type(it) is types.ModuleType or is_a(it, types.ModuleType):
-                if vars(it) is space or TRACKED.identity(it) is not None:
+                if vars(it) is space or TRACKED.identity(it) is not None or (id(it) not in self._base and _is_own(vars(it).get("__name__"))):
                     continue
             elif not is_a(it, type) or not self._is_library(it):
                 if explicit:
@@ -169,7 +174,7 @@ class Patches(Setting):
         if id(it) in self._named or is_a(it, types.ModuleType, type):
             return
         key = next(filter(None, (namer(it, way) for namer in NAMERS)), None)
-        if key is not None and not ORIGINALS.known(*key) and key[0].partition(".")[0] not in SHELL and not self._is_new(key, it):
+        if key is not None and not ORIGINALS.known(*key) and key[0].partition(".")[0] not in SHELL and not _is_own(key[0]) and not self._is_new(key, it):
             self._named[id(it)] = it, key
 
     def _is_new(self, key: Key, it: Any) -> bool:
@@ -181,7 +186,7 @@ class Patches(Setting):
     def _is_library(self, cls: type) -> bool:
         if cls in self._libraries:
             return True
-        if not cls.__flags__ & _HEAP_TYPE or is_notebook_class(cls):
+        if not cls.__flags__ & _HEAP_TYPE or is_notebook_class(cls) or _is_own(cls.__module__):
             return False  # asked again: a class of a module that is still loading is not found there yet
         self._libraries.add(cls)
         return True
@@ -271,7 +276,8 @@ class Patches(Setting):
             return name in self._stores and before is not MISSING
         if name in self._stores or name in scope.texts or any(text.endswith("." + name) for text in scope.texts):
             return True
-        if name in scope.names or not scope.names.isdisjoint(_ANY_NAME):
+        # A file has so many names that some equal those of a library's notes about its process.
+        if any(it in scope.names and it not in scope.far for it in (name, *_ANY_NAME)):
             # An object that a library made is the library's doing.
             return (type(value) in PLAIN and not is_equal_constant(value, before)) or value is MISSING or self._of_notebook(value, 2)
         return self._of_notebook(value, 2)
@@ -348,6 +354,11 @@ class Patches(Setting):
         for owner, name, value in late:
             _set(owner, name, value)
         self._note(sys)
+
+
+def _is_own(module: Any) -> bool:
+    """A module of the notebook is tracked only after the cell that imports it."""
+    return type(module) is str and is_own_module(module, sys.modules.get(module))
 
 
 def _there(owner: Any, name: str) -> tuple[Any, ...]:

@@ -41,6 +41,7 @@ class Scope:
     everything: bool = False  # it could reach anything
     deep: bool = False  # there is time to look beyond what the cell can reach
     whole: bool = False  # as long as it takes: the state moves after this look
+    far: set[str] = field(default_factory=set)  # these of the names stand only in files of the user
 
     def reaches(self, names: Iterable[str]) -> bool:
         return self.everything or not self.names.isdisjoint(names)
@@ -67,6 +68,9 @@ class Places:
 
     def before(self, scope: Scope) -> None:
         self._each("before", scope)
+
+    def midway(self, scope: Scope) -> None:
+        self._each("midway", scope)
 
     def applied(self) -> None:
         self.quiet = False

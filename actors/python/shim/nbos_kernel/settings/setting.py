@@ -43,6 +43,9 @@ class Setting:
     def before(self, scope: Scope) -> None:
         """The cell is about to run: note how the things are that it may change."""
 
+    def midway(self, scope: Scope) -> None:
+        """The running cell has come to further code or libraries. It may have changed things already. Of members only."""
+
     def unchanged(self, scope: Scope) -> bool:
         """A quicker answer than `read`, where there is one."""
         return False

@@ -84,6 +84,9 @@ class Tables(Setting):
             if home not in sys.modules and home.partition(".")[0] in sys.stdlib_module_names and home.rpartition(".")[2] in scope.names:
                 importlib.import_module(home)
                 self._note_known(home)
+        self._note_named(scope)
+
+    def _note_named(self, scope: Scope) -> None:
         for owner in self._patches.owners(scope):
             if library_of(owner) is None and (not isinstance(owner, types.ModuleType) or owner.__name__ not in APART):
                 names = vars(owner)
@@ -92,6 +95,10 @@ class Tables(Setting):
                         key = key_of_attribute(owner, name)
                         if key is not None and not ORIGINALS.known(*key):  # a table that the notebook put there travels whole
                             self._note(key, names[name])
+
+    def midway(self, scope: Scope) -> None:
+        self._note_loaded()
+        self._note_named(scope)
 
     def look(self, scope: Scope) -> None:
         self._note_loaded()

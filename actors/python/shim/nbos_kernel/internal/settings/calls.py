@@ -1,44 +1,72 @@
-"""Follows a call through a library's wrappers while it runs. Byte code does not show where a late import or a backend leads."""
+"""Follows a statement while it runs. Byte code does not show where a late import or a backend leads, or what a file holds."""
 
 from __future__ import annotations
 
+import dis
+import functools
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any
 
+from nbos_kernel.compat.torch import starts_compiler
+from nbos_kernel.internal.settings.own_code import OwnCode, Piece
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.settings import statements
 from nbos_kernel.settings.libraries import libraries
+from nbos_kernel.settings.modules import below_installation
 from nbos_kernel.settings.watches import THIN
 
 # A call such as ``plt.show()`` also stores things on its way, but those belong to its process.
 _VERBS = frozenset({"set", "register", "deregister", "unregister", "enable", "disable"})
 # These functions have rules of their own.
 _RULED = frozenset(name for it in libraries() for name in it.calls)
+# Python runs a file or a text through these functions, if not through an import.
+_RUNNERS = frozenset({"exec", "exec_module", "reload", "run_module", "run_path"})
 # A profiled call is slow, so the rest of a long one runs freely.
-_MOST_EVENTS = 2000
+_MOST_EVENTS = 20_000
 
 
-def configures(code: CodeType, namespace: dict[str, Any]) -> bool:
-    """Whether the statement calls a function for its effect, and that function is named like a setter."""
-    own = {name: it.__name__ if type(it := namespace.get(name)) is FunctionType else name for name in code.co_names}
-    named = {name for name, it in own.items() if name not in _RULED and not _VERBS.isdisjoint(f"{name}_{it}".split("_"))}
-    return bool(named) and any(
-        it.use not in (statements.Use.READ, statements.Use.SET)
-        and not named.isdisjoint(it.names[-1:])
-        and (len(it.names) == 1 or is_a(namespace.get(it.names[0]), ModuleType))
-        for it in statements.chains(code)
-    )
+def _setters(piece: Piece) -> set[str]:
+    """The functions of modules that the code uses, and that are named like setters."""
+    found: set[str] = set()
+    words = [it.__name__ if type(it := piece.space.get(name)) is FunctionType else name for name in piece.code.co_names]
+    for module, names, use, _ in statements.chains(piece.code) if not _VERBS.isdisjoint("_".join(words).split("_")) else ():
+        if names and use is not statements.Use.SET:
+            first = piece.space.get(names[0])
+            own = first.__name__ if len(names) == 1 and type(first) is FunctionType else None
+            if module or own or (len(names) > 1 and is_a(first, ModuleType)):
+                name = own or names[-1]
+                found.update((name, names[-1]) if name not in _RULED and not _VERBS.isdisjoint(name.split("_")) else ())
+    return found
+
+
+def _runs_file(code: CodeType) -> bool:
+    return not _RUNNERS.isdisjoint(code.co_names) or ("run_line_magic" in code.co_names and "run" in code.co_consts)
 
 
 class Calls:
-    """`enter` gets the frames that the statement reaches directly or through short functions, before their code runs."""
+    """`meet` gets the frames of the user's code that is not known yet. `enter` gets those of setters, and those that setters reach
+    through short functions. Both are called before the frame's code runs."""
 
-    def __init__(self, statement: CodeType, enter: Callable[[FrameType], None]) -> None:
-        self._statement, self._enter, self._left = statement, enter, _MOST_EVENTS
-        self._callers: set[int] = set()
+    def __init__(self, statement: CodeType, own: OwnCode, meet: Callable[[FrameType], None], enter: Callable[[FrameType], None]) -> None:
+        self._statement, self._own, self._meet, self._enter = statement, own, meet, enter
+        self._left, self._has_begun = 0, False
+        self._setters: dict[CodeType, set[str]] = {}
+        # The running frames whose calls are followed have their setters here, or None if every call counts.
+        self._callers: dict[int, set[str] | None] = {}
+
+    def expect(self, pieces: Iterable[Piece]) -> None:
+        for piece in pieces:
+            self._setters[piece.code] = _setters(piece)
+            if not self._has_begun and (self._setters[piece.code] or _runs_file(piece.code)):
+                self.renew()
+
+    def renew(self) -> None:
+        if self._left <= 0:
+            self._callers.clear()  # their returns were not seen
+        self._left, self._has_begun = _MOST_EVENTS, True
 
     def resume(self) -> None:
         """The user's own profiler keeps its place."""
@@ -49,19 +77,45 @@ class Calls:
         if sys.getprofile() is self:
             sys.setprofile(None)
 
-    def __call__(self, frame: FrameType, event: str, _argument: Any) -> None:
+    def __call__(self, frame: FrameType, event: str, argument: Any) -> None:
         self._left -= 1
         if event == "return":
-            self._callers.discard(id(frame))
+            self._callers.pop(id(frame), None)
             if frame.f_code == self._statement:
                 self._left = 0
-        elif event == "call" and frame.f_code == self._statement:
-            self._callers.add(id(frame))
-        elif event == "call" and id(frame.f_back) in self._callers and not frame.f_code.co_filename.startswith("<frozen importlib"):
-            if len(frame.f_code.co_names) < THIN:
-                self._callers.add(id(frame))
+        elif event == "call" and (id(frame.f_back) in self._callers or frame.f_code.co_name == "<module>" or self._own.is_own(frame.f_globals)):
             # An error in here would be raised in the user's call.
             with suppress(Exception):
-                self._enter(frame)
+                self._call(frame, frame.f_back)
+        elif event == "c_call" and starts_compiler(argument):
+            self._left = 0  # it would compile this function, too
         if self._left <= 0:
             self.pause()
+
+    def _call(self, frame: FrameType, caller: Any) -> None:
+        code, setters = frame.f_code, self._callers.get(id(caller), set())
+        is_run = code.co_name == "<module>" and (self._own.is_own(caller.f_globals) or _is_own_file(code.co_filename))
+        if is_run or self._own.is_own(frame.f_globals):
+            if code not in self._setters:
+                self._meet(frame)
+            if self._setters[code]:
+                self._callers[id(frame)] = self._setters[code]
+        elif not code.co_filename.startswith("<frozen importlib") and (setters is None or self._is_at(setters, code, caller)):
+            if len(code.co_names) < THIN:
+                self._callers[id(frame)] = None
+            self._enter(frame)
+
+    def _is_at(self, setters: set[str], code: CodeType, caller: FrameType) -> bool:
+        """Whether the caller calls one of these. A decorator or a class hides the name, so the caller's line counts too."""
+        line = _names_in_line(self._own.pieces[caller.f_code].code, caller.f_lineno) if setters else ()
+        return code.co_name in setters or not setters.isdisjoint(line)
+
+
+def _is_own_file(name: str) -> bool:
+    return name.endswith(".py") and not below_installation(name)
+
+
+@functools.lru_cache(maxsize=256)
+def _names_in_line(code: CodeType, line: int) -> set[str]:
+    offsets = {at for start, end, it in code.co_lines() if it == line for at in range(start, end)}
+    return {it.argval for it in statements.steps_of(code) if it.offset in offsets and it.opcode in dis.hasname}

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 from nbos_kernel.internal.settings import verdicts, writers
 from nbos_kernel.internal.settings.census import Change
+from nbos_kernel.internal.settings.own_code import Piece
 from nbos_kernel.objects.classify import ATOMS, defines, is_a
 from nbos_kernel.objects.libraries import KNOWN
 from nbos_kernel.objects.originals import MISSING
@@ -47,14 +48,19 @@ class _Noted(NamedTuple):
 
 
 class Glance:
-    def __init__(self, codes: Iterable[CodeType], namespace: dict[str, Any]) -> None:
-        self._noted: list[_Noted] = []
+    def __init__(self) -> None:
+        self._noted: dict[tuple[int, str, _User | None], _Noted] = {}
         # The attributes that code of the library stores, and only such code can tell.
         self._properties: list[Change] = []
         # The assignments in functions that have run, with their globals.
         self._stores: list[tuple[statements.Chain, dict[str, Any]]] = []
         self._seen: set[tuple[int, int]] = set()
-        for code in codes:
+
+    def add(self, pieces: Iterable[Piece], *, is_again: bool = False) -> None:
+        """This code is about to run. After an import, it leads to further places."""
+        if is_again:
+            self._seen.clear()
+        for code, namespace, _ in pieces:
             for it in (namespace.get(name, sys.modules.get(name)) for name in code.co_names):
                 if type(it) is FunctionType:
                     self._call(it, None, None)
@@ -76,7 +82,7 @@ class Glance:
         """The changes that the notebook has asked for."""
         self._properties += filter(None, itertools.starmap(_configured, self._stores))
         yield from (it for it in self._properties if holders.is_plain(ask(it.holder, PROPERTY, it.key)))
-        for path, holder, name, before, content, user in self._noted:
+        for path, holder, name, before, content, user in self._noted.values():
             if not holders.is_same(ATTRIBUTE, before, now := holders.get(holder, ATTRIBUTE, name)):
                 if (
                     user is not None
@@ -113,10 +119,10 @@ class Glance:
                 if _is_observed(value) and (own_path := holders.path_of(value)) is not None:
                     self._note(value, own_path, code, user)
             elif type(value) in _TABLES or _is_registry(value):
-                self._noted.append(_Noted(path, holder, name, value, value.copy() if len(value) < tables.LARGEST else None, user))
+                self._noted.setdefault((id(holder), name, user), _Noted(path, holder, name, value, value.copy() if len(value) < tables.LARGEST else None, user))
             else:
                 if user is not None:
-                    self._noted.append(_Noted(path, holder, name, value, None, user))
+                    self._noted.setdefault((id(holder), name, user), _Noted(path, holder, name, value, None, user))
                 if value is not MISSING and type(value) not in ATOMS and type(value) is not FunctionType and _is_observed(value):
                     self._note(value, holders.path_of(value) or holders.below(path, ATTRIBUTE, name), code, user)
 

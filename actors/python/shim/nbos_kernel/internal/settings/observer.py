@@ -6,21 +6,20 @@ statement comes first.
 
 from __future__ import annotations
 
-import ast
 import functools
 import importlib.machinery
-import marshal
 import sys
 import threading
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable
 from contextlib import suppress
-from types import CodeType, FunctionType, ModuleType
+from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any
 
 from nbos_kernel.compat import stdlib
-from nbos_kernel.internal.settings.calls import Calls, configures
+from nbos_kernel.internal.settings.calls import Calls
 from nbos_kernel.internal.settings.census import Census, Change
 from nbos_kernel.internal.settings.glance import Aliases, Glance
+from nbos_kernel.internal.settings.own_code import OwnCode, Piece, copy_of
 from nbos_kernel.internal.settings.verdicts import Evidence
 from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.objects.libraries import KNOWN, library_of
@@ -28,9 +27,8 @@ from nbos_kernel.settings import holders, statements, watches
 from nbos_kernel.settings.modules import TRACKED, below_installation, is_made_here, is_own_module
 from nbos_kernel.settings.places import Scope
 
-# So many functions of the notebook are followed from one statement.
-_MOST_FUNCTIONS = 200
-_METHODS = (FunctionType, classmethod, staticmethod)
+# A watch comes with the globals of its code.
+_Watches = list[tuple[watches.Watch, dict[str, Any]]]
 
 
 class Observer:
@@ -54,12 +52,16 @@ class Observer:
         self._is_new = False
         # The statement that runs, and its uses of compiled code.
         self.code: CodeType | None = None
-        self._watches: list[watches.Watch] = []
-        self._glance: Glance | None = None
+        self._watches: _Watches = []
+        self._own = OwnCode(namespace)
+        # The other settings hear of further code, and of libraries that were imported in the middle of a statement.
+        self.widen: Callable[[Scope, bool], None] = lambda *_: None
+        self._glance = Glance()
         self._calls: Calls | None = None
         self._is_import = False
-        # The module that the running statement imports, and whether the notebook's own code has asked for it.
+        # The module that the running statement imports, whether the user's code has asked for it, and the id of that code's globals.
         self._importing: tuple[str, bool] | None = None
+        self._importer = 0
         self._modules = len(sys.modules)
         # A loop may try the same import again and again.
         self._missing: set[str] = set()
@@ -96,8 +98,7 @@ class Observer:
         self._ended(has_shown=False)
         if self._is_judged and not self._has_run:
             self.evidence, self._is_judged = Evidence(), False
-        # The caches of `statements` get a copy. A lambda or a comprehension that they held would look like a library's callback.
-        code = marshal.loads(marshal.dumps(code)) if CodeType in map(type, code.co_consts) else code
+        code = copy_of(code)
         self.code, self._importing, self._is_import, self._missing = code, None, False, set()
         if len(sys.modules) != self._modules:
             self._is_armed, self._modules = True, len(sys.modules)
@@ -105,42 +106,64 @@ class Observer:
             self._is_import = True
             self.used.update(imported - KNOWN)
         elif self._is_armed:
-            self._glance = Glance(codes := self._codes(code), self._namespace)
-            codes = [it for it in codes if self._use(it.co_names)]
-            if self.used:
-                self.settle()
-                self._watches = watches.of(codes, self._namespace, self._path_of)
-                if self._watches and self._has_run:
-                    self._collect({it.library for it in self._watches})
-                self._has_run = True
-            if configures(code, self._namespace):
-                self._calls = Calls(code, self._glance.enter)
-                self._calls.resume()
+            self._follow(code).resume()
+
+    def _follow(self, statement: CodeType) -> Calls:
+        if self._calls is None:
+            self._calls = Calls(statement, self._own, self._meet, self._glance.enter)
+            self._expect(self._own.add(statement, self._namespace))
+        return self._calls
+
+    def _meet(self, frame: FrameType) -> None:
+        self._expect(self._own.add(copy_of(frame.f_code), frame.f_globals))
+
+    def _expect(self, pieces: list[Piece]) -> None:
+        """This code of the statement is about to run."""
+        if self._calls is None:
+            return
+        self._glance.add(pieces)
+        self._calls.expect(pieces)
+        self.widen(self._own.scope(pieces), False)
+        pieces = self._users(pieces)
+        if self.used:
+            self.settle()
+            new = self._watches_of(pieces)
+            # A library that is watched already may have the statement's own changes.
+            if self._has_run and (fresh := {it.library for it, _ in new} - {it.library for it, _ in self._watches}):
+                self._collect(fresh)
+            self._watches += new
+            self._has_run = True
+
+    def _users(self, pieces: Iterable[Piece]) -> list[Piece]:
+        return [it for it in pieces if self._use(it.code.co_names, it.space)]
+
+    def _watches_of(self, pieces: list[Piece]) -> _Watches:
+        return [(watch, it.space) for it in pieces for watch in watches.of([it.code], it.space, self._path_of)]
 
     def _ended(self, *, has_shown: bool) -> None:
         if self._calls is not None:
             self._calls.pause()
             self._calls = None
         code, known, self.code, self._watches = self.code, self._watches, None, []
-        glance, self._glance = self._glance, None
+        glance, reached, self._glance, self._own = self._glance, self._own, Glance(), OwnCode(self._namespace)
         if code is not None:
             self.aliases.find(code, self._namespace, self._apart())
-        if code is not None and glance is not None:
             self._keep(glance.changes())
         if code is None or self._is_import or not (self.used and self._is_armed):
             return
-        codes = self._codes(code)
+        reached.again(code)
+        codes = reached.pieces
         for part in codes:
             self.evidence.names.update(part.co_names)
             self.evidence.constants.update(it for it in statements.constants(part) if type(it) in (str, int, float) and it != "")
         if len(sys.modules) != self._modules:
-            known = watches.of([it for it in codes if self._use(it.co_names)], self._namespace, self._path_of)
-        seen = self._collect({it.library for it in known}) if known else []
-        for watch in known:
+            known = self._watches_of(self._users(codes.values()))
+        seen = self._collect({it.library for it, _ in known}) if known else []
+        for watch, space in known:
             own = [it for it in seen if it.library == watch.library]
             # Compiled code puts an object into a list to keep it alive for a registry of its own.
             has_changes = any(not is_a(it.now, ModuleType) and it.how != holders.CONTENT for it in own)
-            outcome = watch.outcome(self._namespace, has_shown=has_shown, has_changes=has_changes)
+            outcome = watch.outcome(space, has_shown=has_shown, has_changes=has_changes)
             if isinstance(outcome, str):
                 self.unread[watch.library] = outcome
             elif outcome is not None:
@@ -201,21 +224,23 @@ class Observer:
             self.guarded(self._begin_import, name)
 
     def _begin_import(self, name: str) -> None:
+        if self._calls is not None:
+            self._calls.pause()
         frame: Any = sys._getframe()
         while frame.f_back and str(frame.f_globals.get("__name__")).startswith(("nbos_kernel.", "importlib", "_frozen_importlib")):
             frame = frame.f_back
-        home, package = frame.f_globals.get("__name__"), name.partition(".")[0]
-        is_asked = frame.f_globals is self._namespace or is_own_module(home, sys.modules.get(home))
+        package, is_asked = name.partition(".")[0], self._own.is_own(frame.f_globals) or frame.f_code in self._own.pieces
         if is_asked and not _is_installed(package):
             # A module of the notebook does not run again elsewhere, so its code counts as the cell's.
             self._is_armed = self._has_run = True
             self._named |= self.used
             if self.used:
                 self.settle()
+            if self.code is not None:
+                (calls := self._follow(self.code)).renew()
+                calls.resume()
             return
-        self._importing = name, is_asked
-        if self._calls is not None:
-            self._calls.pause()
+        self._importing, self._importer = (name, is_asked), id(frame.f_globals)
         if self._has_run and (is_asked or self.census.is_small(package)):
             self._collect(None if is_asked else {package})
 
@@ -228,6 +253,11 @@ class Observer:
         if self._has_run and not is_asked and self.census.is_small(package := name.partition(".")[0]):
             for change in self.census.changes({package}):
                 self.census.follow(change, is_imported=True)
+        if is_asked and not self._is_import and self.code is not None and name in sys.modules:
+            self._follow(self.code)
+            pieces = [it for it in self._own.pieces.values() if id(it.space) == self._importer]
+            self._glance.add(pieces, is_again=True)
+            self.widen(self._own.scope(pieces), True)
         self._importing = None
         if name not in sys.modules:
             self._missing.add(name)
@@ -243,22 +273,23 @@ class Observer:
 
     # The code of the notebook.
 
-    def _use(self, names: Iterable[str]) -> bool:
-        found = self.libraries(names) - KNOWN
+    def _use(self, names: Iterable[str], within: dict[str, Any] | None = None) -> bool:
+        found = self.libraries(names, within) - KNOWN
         self.used |= found
         self._named |= found
-        return bool(found)
+        return not all(map(self._own.is_home, found))
 
-    def libraries(self, names: Iterable[str]) -> set[str]:
+    def libraries(self, names: Iterable[str], within: dict[str, Any] | None = None) -> set[str]:
         """The libraries that code with these names uses, also as base classes and through modules of the notebook."""
-        values = [self._namespace.get(name, sys.modules.get(name)) for name in names]
+        values = [(within or self._namespace).get(name, sys.modules.get(name)) for name in names]
         found: set[str | None] = set()
         own: set[int] = set()
+        is_of_cell = within is None or within is self._namespace
         for it in values:
             if type(it) in ATOMS:
                 continue
             space = holders.attributes(it) if is_a(it, ModuleType) else it.__globals__ if type(it) is FunctionType else None
-            if space is not None and TRACKED.of_globals(space) is not None and id(space) not in own:
+            if is_of_cell and space is not None and TRACKED.of_globals(space) is not None and id(space) not in own:
                 own.add(id(space))
                 values += space.values()
             cls: Any = it if is_a(it, type) else type(it)
@@ -271,30 +302,6 @@ class Observer:
     def _path_of(self, value: Any) -> holders.Path | None:
         row = self.census.rows.get(id(value))
         return None if row is None or row.anchor is not None else row.path()
-
-    def _codes(self, code: CodeType) -> list[CodeType]:
-        """The code of a statement, of the magics in it, and of the notebook's functions and methods that it names."""
-        found = list(statements.parts(code))
-        if not {"run_cell_magic", "run_line_magic"}.isdisjoint(code.co_names):
-            for text in [it for it in code.co_consts if type(it) is str]:
-                with suppress(SyntaxError, ValueError):
-                    found += statements.parts(compile(text, "<nbos>", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT, dont_inherit=True))
-        for part in found:
-            for value in self._functions(part.co_names):
-                if type(value) is FunctionType and value.__globals__ is self._namespace and len(found) < _MOST_FUNCTIONS:
-                    found += [] if any(value.__code__ is it for it in found) else statements.parts(value.__code__)
-        return found
-
-    def _functions(self, names: tuple[str, ...]) -> Iterator[Any]:
-        """The values of these variables, and the methods of the notebook's classes that code with these names may call on them."""
-        for value in map(self._namespace.get, names):
-            cls: Any = value if is_a(value, type) else type(value)
-            if cls is FunctionType:
-                yield value
-            elif cls not in ATOMS and type.__getattribute__(cls, "__module__") == "__main__":
-                for methods in map(vars, cls.__mro__):
-                    for name in methods.keys() & {*names, "__init__" if cls is value else "__call__", "__enter__"}:
-                        yield from holders.functions_of(methods[name]) if type(methods[name]) in _METHODS else ()
 
 
 def _is_installed(package: str) -> bool:

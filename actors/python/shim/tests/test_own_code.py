@@ -1,0 +1,75 @@
+"""A setting travels wherever the user's code makes it: in a function, a module beside the notebook, or a script."""
+
+from textwrap import indent
+
+import pytest
+from beside import CRASH, MOVE, check_beside_plain
+from moving import moving
+
+IMPORTS = """\
+import collections.abc, gettext, logging, multiprocessing as mp, os, reprlib, ssl, wave as sound, zoneinfo
+import xml.etree.ElementTree as ET
+from fractions import Fraction as F
+"""
+SETTINGS = {
+    "logging.getLogger('app').setLevel(5)": "logging.getLogger('app').level",
+    "ssl._create_default_https_context = ssl._create_unverified_context": "ssl._create_default_https_context.__name__",
+    "sound.WAVE_FORMAT_PCM = 7": "sound.WAVE_FORMAT_PCM",
+    "F.near = F.limit_denominator": "F(31, 10).near(2)",
+    "os.putenv('A', 'a')": "os.popen('echo $A').read()",
+    "zoneinfo.reset_tzpath(['/zones'])": "zoneinfo.TZPATH",
+    "mp.set_forkserver_preload(['json'])": "__import__('multiprocessing.forkserver').forkserver._forkserver._preload_modules",
+    "gettext.textdomain('app')": "gettext.textdomain()",
+    "reprlib.aRepr.maxlist = 2": "reprlib.repr([1] * 9)",
+    "ET.register_namespace('q', 'urn:q')": "ET.tostring(ET.Element('{urn:q}a'))",
+    "collections.abc.Sequence.register(F)": "issubclass(F, collections.abc.Sequence)",
+}
+BODY = "\n".join(SETTINGS) + "\n"
+FUNCTION = "def setup():\n" + indent(BODY, "    ")
+CLASS = "class Job:\n  def __init__(self): self.prepare()\n  def prepare(self):\n" + indent(BODY, "    ")
+
+
+def file(text):
+    return f"import pathlib; pathlib.Path('utils.py').write_text({text!r});"
+
+
+WAYS = {
+    "function": [IMPORTS, FUNCTION, "setup()"],
+    "function_with_imports": ["def setup():\n" + indent(IMPORTS + BODY, "    "), "setup()"],
+    "one_statement": ["if True:\n" + indent(IMPORTS + BODY, "    ")],
+    "module_function": [file(IMPORTS + FUNCTION), "import utils", MOVE, "utils.setup()"],
+    "method": [file(IMPORTS + CLASS), "from utils import Job\njob = Job()"],
+    "import": [file(IMPORTS + BODY), "import utils"],
+    "reload": [file(""), "import importlib, utils", file(IMPORTS + BODY), "importlib.reload(utils);"],
+    "script": [file(IMPORTS + FUNCTION + "if __name__ == '__main__': setup()"), "%run utils.py"],
+    "runpy": [file(IMPORTS + BODY), "import runpy; runpy.run_path('utils.py');"],
+    "exec": [f"exec({IMPORTS + BODY!r}, {{}})"],
+}
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_settings_survive_a_crash_and_a_move(way):
+    asking = f"{IMPORTS}print({', '.join(SETTINGS.values())})"
+    check_beside_plain([*WAYS[way], CRASH, asking, MOVE, asking])
+
+
+def test_a_patch_before_an_import_in_the_same_cell_is_kept():
+    cell = "import wave, shutil\nwave.WAVE_FORMAT_PCM = 7\nshutil.register_archive_format('z', print)\nimport utils"
+    asking = "print(wave.WAVE_FORMAT_PCM, wave.more, shutil.get_archive_formats())"
+    check_beside_plain([file("import wave, sched\nwave.more = 1"), cell, CRASH, asking])
+
+
+def test_a_module_that_sets_only_its_own_things_patches_no_library():
+    source = "import json, sched\nclass A: n = 0\nA.n = 1\nimport wave\ndef step(): A.n += 1; return json.dumps(A.n)"
+    with moving() as session:
+        session.run(file(source))
+        session.run("import utils\nutils.A.m = utils.step()\nutils.k = 3")
+        session.run("utils.A.m = utils.step()")
+        assert [it for it in session.manifest.groups if it.startswith(("@place:patch:", "@place:table:", "@place:state:"))] == []
+
+
+def test_a_failing_file_keeps_its_earlier_settings_and_leaves_no_profiler():
+    failing = "try:\n    import utils\nexcept KeyboardInterrupt as error:\n    print(len(traceback.extract_tb(error.__traceback__)))"
+    source = "import wave\nwave.more = 1\nraise KeyboardInterrupt"
+    asking = "import wave; print(wave.more, sys.getprofile())"
+    check_beside_plain([file(source), "import sys, traceback", failing, asking, CRASH, asking])
