@@ -73,3 +73,58 @@ def test_a_failing_file_keeps_its_earlier_settings_and_leaves_no_profiler():
     source = "import wave\nwave.more = 1\nraise KeyboardInterrupt"
     asking = "import wave; print(wave.more, sys.getprofile())"
     check_beside_plain([file(source), "import sys, traceback", failing, asking, CRASH, asking])
+
+
+PACKAGE = """\
+import abc, dataclasses, enum, functools, logging, re, numpy as np
+log, word, table, weights = logging.getLogger(__name__), re.compile('a'), {'a': [0]}, np.zeros(2)
+class Colour(enum.Enum): RED = 1
+class Base(abc.ABC): pass
+class Other: pass
+@dataclasses.dataclass
+class Config(Other):
+    size: int = 1
+    made = []
+    @property
+    def twice(self): return 2
+config = Config()
+def counter():
+    n = 0
+    def step(by=0):
+        nonlocal n
+        n += by
+        return n
+    return step
+step = counter()
+def f(a=[0], *, b=0): return a, b
+@functools.lru_cache
+def cached(x): return x
+def show():
+    print(table, weights, config, Config.made, config.twice, step(), f(), vars(f), f.__doc__, f.__annotations__, Config.__doc__)
+    print(cached.cache_info().currsize, issubclass(int, Base), Config.__mro__, getattr(Colour.RED, 'x', 0), config.size is Config.made)
+"""
+CHANGES = [
+    "u.table['a'][0] += 1",
+    "u.weights[1] += 1",
+    "u.config.size = 2",
+    "u.Config.made.append(1)",
+    "u.Config.twice = property(lambda it: 3)",
+    "u.step(1);",
+    "u.f()[0].append(1)",
+    "u.f.__kwdefaults__['b'] = 1",
+    "u.f.mark = 1",
+    "u.f.__doc__ = 'f'",
+    "u.f.__annotations__['a'] = int",
+    "u.f.__code__ = (lambda a, *, b: (b, a)).__code__",
+    "u.Config.__doc__ = 'c'",
+    "u.Other.__qualname__ = 'Renamed'",
+    "u.cached(1);",
+    "u.Base.register(int);",
+    "u.Colour.RED.x = 1",
+    "c = u.config = u.Config(u.Config.made)",
+]
+
+
+def test_each_change_of_a_sealed_module_survives_a_crash():
+    steps = [step for it in CHANGES for step in (it, CRASH, "u.show()")]
+    check_beside_plain([file(PACKAGE), "import utils as u", *steps])

@@ -315,3 +315,14 @@ def test_an_inference_that_writes_loses_nothing(session: Watched) -> None:
     is_in_own_delta("with torch.no_grad(): y = model(x)")
     is_in_own_delta("with torch.no_grad(): y = model(x)")
     assert session.after_a_crash("print(float(model[0].weight[0, 0].detach()))") == "10.0"
+
+
+def test_a_call_into_a_module_of_the_user_pickles_none_of_its_code(session: Watched, tmp_path: Path) -> None:
+    (tmp_path / "shapes.py").write_text("import re\nWORD = re.compile('a')\nclass Box:\n    def size(self): return 1\nBOXES = [Box()]")
+    session.run(f"sys.path.append({str(tmp_path)!r}); import shapes")
+    session.looks()
+    session.run("box = shapes.Box(); print(box.size())")
+    assert [it for it in session.looks() if it.startswith(("cell:@place:module:", "cell:@class:"))] == []
+    assert "unchanged  your modules" in session.run("%nbos why").text
+    session.run("shapes.BOXES.append(box)")
+    assert session.after_a_crash("print(shapes.BOXES[1] is box)") == "True"

@@ -246,7 +246,11 @@ class Look:
         session = self._session
         self._cutter = Cutter(session.chunks)  # the last one has copies of containers, which count as references
         for group in self._pickled:
-            if session.groups.by_key.get(group.key) is group and group.flat is None and seals.is_worth(group):
+            if (
+                session.groups.by_key.get(group.key) is group
+                and group.flat is None
+                and (seals.is_worth(group) or seals.is_of_module(group))
+            ):
                 with session.costs.of(group.members):
                     now = self._seal_of(group)
                 group.seal = now if not session.chunks.copies or now == self._seals.get(group.key) else None
@@ -391,8 +395,13 @@ class Look:
             for tracker_id, cls in facts.classes.items():
                 name = class_member(tracker_id)
                 classes[name] = cls
-                if not (name in walker.facts or session.is_outdated(name) or name in groups.unreached):
+                if not (name in walker.facts or session.is_outdated(name) or name in groups.unreached or self._has_held(name)):
                     work.append(name)
+
+    def _has_held(self, member: str) -> bool:
+        """Whether this look has found the seal of its group unbroken."""
+        group = self._session.groups.by_member.get(member)
+        return group is not None and group.seal is not None and self._seals.get(group.key) == group.seal
 
     def _keep_together(self, walker: Walker) -> None:
         """An object on another host may hold a group together. Its home would take a split for a change, and let the object go."""

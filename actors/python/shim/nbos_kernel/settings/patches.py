@@ -149,7 +149,11 @@ class Patches(Setting):
             if id(it) in found:
                 continue
             if type(it) is types.ModuleType or is_a(it, types.ModuleType):
-                if vars(it) is space or TRACKED.identity(it) is not None or (id(it) not in self._base and _is_own(vars(it).get("__name__"))):
+                if (
+                    vars(it) is space
+                    or TRACKED.identity(it) is not None
+                    or (id(it) not in self._base and _is_own(vars(it).get("__name__")))
+                ):
                     continue
             elif not is_a(it, type) or not self._is_library(it):
                 if explicit:
@@ -174,7 +178,13 @@ class Patches(Setting):
         if id(it) in self._named or is_a(it, types.ModuleType, type):
             return
         key = next(filter(None, (namer(it, way) for namer in NAMERS)), None)
-        if key is not None and not ORIGINALS.known(*key) and key[0].partition(".")[0] not in SHELL and not _is_own(key[0]) and not self._is_new(key, it):
+        if (
+            key is not None
+            and not ORIGINALS.known(*key)
+            and key[0].partition(".")[0] not in SHELL
+            and not _is_own(key[0])
+            and not self._is_new(key, it)
+        ):
             self._named[id(it)] = it, key
 
     def _is_new(self, key: Key, it: Any) -> bool:

@@ -101,6 +101,10 @@ class AbstractBases(Setting):
                 found.append((base.__module__, base.__qualname__, *sorted(classes, key=lambda it: it.__qualname__)))
         return tuple(sorted(found, key=lambda it: it[:2]))
 
+    def hot(self, member: str, scope: Scope) -> bool:
+        """The registry runs no code of its classes."""
+        return scope.reaches(self.calls)
+
     def _add(self, module: Any) -> None:
         if isinstance(module, types.ModuleType):
             self._bases |= {it for it in list(vars(module).values()) if isinstance(it, abc.ABCMeta) and not is_made_here(it)}

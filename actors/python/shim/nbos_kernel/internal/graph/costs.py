@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
 from nbos_kernel.graph.groups import Groups
+from nbos_kernel.settings import modules
 from nbos_kernel.wire.chunks import Chunks
 from nbos_kernel.wire.delta import Delta
 
@@ -45,6 +46,10 @@ class Costs:
             reason = next(filter(None, map(reasons.get, group.members)), "it may share an object with another variable")
             took, sent = (sum(it[member] for member in group.members) for it in (self._nanoseconds, self._sent))
             self._rows.append((took, sent + inline.get(group.key, 0), group.names, reason + "; pickled in Python" * bool(group.facts.cuts)))
+        if reason := next((why for it, why in reasons.items() if it.startswith(modules.PREFIX)), ""):
+            own = {member: it.key for member in self._nanoseconds if (it := groups.by_member.get(member)) and not it.names}
+            sent = sum(self._sent[it] for it in own) + sum(inline.get(it, 0) for it in set(own.values()))
+            self._rows.append((sum(self._nanoseconds[it] for it in own), sent, ["your modules, classes and hooks"], reason))
 
     def report(self) -> str:
         if self._total is None:

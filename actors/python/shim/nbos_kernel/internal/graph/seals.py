@@ -6,19 +6,25 @@ reduce value, and the scanner goes on with that. Large memory counts by `Chunks.
 
 from __future__ import annotations
 
+import operator
 import pickle
 from collections.abc import Iterable
+from types import FunctionType
 from typing import Any
 
-from nbos_kernel.graph.groups import Group, is_class, scan_cost, segments_cost
+from nbos_kernel.graph.groups import CLASS_PREFIX, Group, is_class, scan_cost, segments_cost
 from nbos_kernel.graph.pickler import StatePickler
 from nbos_kernel.graph.session import Session
+from nbos_kernel.internal.kinds import hints
 from nbos_kernel.internal.kinds.twins import TWINS
 from nbos_kernel.internal.objects import layouts, scanner
 from nbos_kernel.internal.objects.heap import rules
+from nbos_kernel.kinds import classes
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.kind import known
 from nbos_kernel.objects.pins import Pin, PinKind
+from nbos_kernel.settings import modules
+from nbos_kernel.settings.modules import TRACKED
 from nbos_kernel.wire.chunks import Interrupted
 from nbos_kernel.wire.streams import Sink
 
@@ -28,6 +34,7 @@ _WORTH = 0.002
 _PER_OBJECT, _PER_TWIN = 4e-6, 2e-4
 # Descriptions may make new objects that need descriptions, without an end.
 _ROUNDS = 200
+_OF_FUNCTION = operator.attrgetter(*"__name__ __qualname__ __module__ __doc__ __dict__ __defaults__ __kwdefaults__".split())
 
 
 def is_worth(group: Group) -> bool:
@@ -38,6 +45,14 @@ def is_worth(group: Group) -> bool:
     return spared >= _WORTH + scan_cost(facts)
 
 
+def is_of_module(group: Group) -> bool:
+    """Whether it has a module of the user, or a class from one. Each is small, but one call into a package reaches hundreds."""
+    if not (scanner.IS_LOADED and TRACKED.by_id) or group.pins or group.facts.identities:
+        return False
+    made = (group.facts.classes[it.removeprefix(CLASS_PREFIX)] for it in group.members if is_class(it))
+    return any(it.startswith(modules.PREFIX) for it in group.members) or any(it.__module__ != "__main__" for it in made)
+
+
 def of(session: Session, group: Group, nans: frozenset[int], inside: Iterable[int] = (), outside: Iterable[int] = ()) -> int | None:
     """None if the scanner cannot tell, or unless the group has objects at all addresses `inside` and at none `outside`."""
     codec, facts = session.codec, group.facts
@@ -46,6 +61,7 @@ def of(session: Session, group: Group, nans: frozenset[int], inside: Iterable[in
     counts = any(segment.ids for cut in facts.cuts.values() for segment in cut.segments)
     try:
         values, describer = session.values(group), _Describer(session, group)
+        values |= {member: (classes.skeleton(it), classes.state(it)) for member, it in values.items() if is_class(member)}
         return int(scanner.call(b"fingerprint", how, values, describer, facts.tokens, counts, [*inside], [*outside]))
     except Interrupted:
         raise
@@ -72,6 +88,10 @@ class _Describer(StatePickler):
             self._session.codec.check()
         if cls is pickle.PickleBuffer or cls is bytearray:
             return self._session.chunks.digest(pickle.PickleBuffer(obj).raw())
+        if cls is FunctionType and TRACKED.of_globals(obj.__globals__) is not None:
+            # The hash tells new code from a dead one at the same address.
+            code = id(obj.__globals__), id(obj.__code__), hash(obj.__code__)
+            return code, _OF_FUNCTION(obj), hints.closure_of(obj), hints.of_function(obj), getattr(obj, "__type_params__", ())
         kind = known(cls)
         if kind.state is not None and (state := kind.state(obj, self._session.chunks.digest)) is not None:
             return state

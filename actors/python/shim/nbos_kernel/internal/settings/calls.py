@@ -83,7 +83,9 @@ class Calls:
             self._callers.pop(id(frame), None)
             if frame.f_code == self._statement:
                 self._left = 0
-        elif event == "call" and (id(frame.f_back) in self._callers or frame.f_code.co_name == "<module>" or self._own.is_own(frame.f_globals)):
+        elif event == "call" and (
+            id(frame.f_back) in self._callers or frame.f_code.co_name == "<module>" or self._own.is_own(frame.f_globals)
+        ):
             # An error in here would be raised in the user's call.
             with suppress(Exception):
                 self._call(frame, frame.f_back)

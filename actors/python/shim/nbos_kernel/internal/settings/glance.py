@@ -119,7 +119,9 @@ class Glance:
                 if _is_observed(value) and (own_path := holders.path_of(value)) is not None:
                     self._note(value, own_path, code, user)
             elif type(value) in _TABLES or _is_registry(value):
-                self._noted.setdefault((id(holder), name, user), _Noted(path, holder, name, value, value.copy() if len(value) < tables.LARGEST else None, user))
+                self._noted.setdefault(
+                    (id(holder), name, user), _Noted(path, holder, name, value, value.copy() if len(value) < tables.LARGEST else None, user)
+                )
             else:
                 if user is not None:
                     self._noted.setdefault((id(holder), name, user), _Noted(path, holder, name, value, None, user))

@@ -283,14 +283,15 @@ class Observer:
         """The libraries that code with these names uses, also as base classes and through modules of the notebook."""
         values = [(within or self._namespace).get(name, sys.modules.get(name)) for name in names]
         found: set[str | None] = set()
-        own: set[int] = set()
+        seen: set[int] = set()
         is_of_cell = within is None or within is self._namespace
         for it in values:
-            if type(it) in ATOMS:
+            if type(it) in ATOMS or id(it) in seen or (type(it) is FunctionType and id(it.__globals__) in seen):
                 continue
+            seen.add(id(it))
             space = holders.attributes(it) if is_a(it, ModuleType) else it.__globals__ if type(it) is FunctionType else None
-            if is_of_cell and space is not None and TRACKED.of_globals(space) is not None and id(space) not in own:
-                own.add(id(space))
+            if is_of_cell and space is not None and TRACKED.of_globals(space) is not None and id(space) not in seen:
+                seen.add(id(space))
                 values += space.values()
             cls: Any = it if is_a(it, type) else type(it)
             values += cls.__bases__ if is_made_here(cls) else ()
