@@ -135,3 +135,22 @@ def test_a_write_to_a_database_does_not_send_its_connection_again(child, tmp_pat
     child.execute(OPENS)
     written = child.execute("db.execute('insert into t values (zeroblob(9999))'); db.commit()")
     assert not any("db" in group["names"] for group in written.delta["groups"])
+
+
+@pytest.mark.parametrize("handler", ["FileHandler('h.txt')", "FileHandler('h.txt', 'w')", "handlers.RotatingFileHandler('h.txt')"])
+def test_a_log_follows_a_rename_that_its_process_hears_of_after_the_load(child: Child, tmp_path: Path, handler: str) -> None:
+    old, new = tmp_path / "old", tmp_path / "new"
+    old.mkdir()
+    standby = Child("h2").ready()
+    for one in (child, standby):
+        begin(one, {}, old)
+    emit = "handler.emit(logging.makeLogRecord({'msg': 'a'}))"
+    result = child.execute(f"import logging.handlers\nhandler = logging.{handler}\n{emit}")
+    old.rename(new)
+    standby.apply(*merged(result))
+    told = json.dumps({"directory": str(new), "renames": json.dumps([[1, str(old), str(new)]])}).encode()
+    groups = [{"key": "@renamed", "names": [], "rank": 0, "size": len(told), "buffers": []}]
+    standby.apply(merged(result)[0] | {"groups": groups}, told)
+    error = standby.execute(emit).evalue
+    standby.end()
+    assert (error, (new / "h.txt").read_text()) == ("", "a\na\n")

@@ -6,10 +6,13 @@ handler that a variable holds, or the ``StringIO`` it writes to, stays the same 
 
 from __future__ import annotations
 
+import functools
 import logging
 import os
 import sys
 import warnings
+import weakref
+from contextlib import suppress
 from types import ModuleType
 from typing import Any
 
@@ -35,6 +38,8 @@ _SETS = frozenset("setLevel propagate disabled basicConfig dictConfig fileConfig
 _ATTACHES = frozenset("addHandler addFilter handlers filters basicConfig dictConfig fileConfig".split())
 _KNOWN = frozenset("name level parent propagate handlers disabled filters manager _cache".split())
 _FRESH = (logging.NOTSET, True, False, (), ())
+# These loaded handlers have no file yet. Each has its stored path, and whether the original had it open.
+_UNOPENED: dict[int, tuple[weakref.ref[Any], str, bool]] = {}
 
 Entry = tuple[int, bool, bool, tuple[Any, ...], tuple[Any, ...]]
 
@@ -181,18 +186,26 @@ def file_handler(cls: Any) -> Any:
 def set_file_handler(handler: Any, state: dict[str, Any]) -> None:
     opened = state.pop("stream")
     set_handler(handler, state)
-    handler.stream, handler.baseFilename = None, renames.to_open(handler.baseFilename)
-    if opened is not None:
-        try:
-            handler.stream = open(  # noqa: SIM115
-                handler.baseFilename,
-                handler.mode.replace("w", "a").replace("x", "a"),
-                encoding=handler.encoding,
-                errors=handler.errors,
-            )
+    _open(handler, handler.baseFilename, was_open=opened is not None)
+
+
+def _open(handler: Any, path: str, *, was_open: bool) -> None:
+    handler.stream, handler.baseFilename = None, renames.to_open(path)
+    if was_open:
+        with suppress(OSError, ValueError):  # it is opened again when it is written to
+            mode = handler.mode.replace("w", "a").replace("x", "a")
+            handler.stream = open(handler.baseFilename, mode, encoding=handler.encoding, errors=handler.errors)  # noqa: SIM115
             handler.stream.mode = handler.mode
-        except (OSError, ValueError):
-            pass  # opened again when it is written to
+    if handler.stream is None:
+        _UNOPENED[id(handler)] = weakref.ref(handler, functools.partial(_UNOPENED.pop, id(handler))), path, was_open
+
+
+def follow_renames() -> None:
+    """A host may load a handler after its folder was renamed, and hear of the rename only then."""
+    for key, (reference, path, was_open) in list(_UNOPENED.items()):
+        _UNOPENED.pop(key, None)
+        if (handler := reference()) is not None and handler.stream is None and not os.path.exists(handler.baseFilename):
+            _open(handler, path, was_open=was_open)
 
 
 class FileHandler(Kind):

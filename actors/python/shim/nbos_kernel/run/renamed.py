@@ -13,6 +13,7 @@ from typing import Any
 from nbos_kernel.graph.session import Session
 from nbos_kernel.internal.project import renames
 from nbos_kernel.internal.settings.opened import OPENED
+from nbos_kernel.kinds import logs
 from nbos_kernel.settings.paths import Directory, SearchPath
 from nbos_kernel.wire.streams import Body
 
@@ -32,6 +33,7 @@ class Renames:
         self._followed = told
         if (listed := told.get("renames")) is not None:
             os.environ[renames.VARIABLE] = listed
+            logs.follow_renames()
         if (notebook := told.get("notebook")) is not None:
             os.environ[_NOTEBOOK] = self._session.shell.user_ns["__session__"] = notebook
         if (directory := told.get("directory")) is not None and os.path.isdir(directory):
