@@ -30,16 +30,14 @@ _MOST_EVENTS = 20_000
 
 def _setters(piece: Piece) -> set[str]:
     """The functions of modules that the code uses, and that are named like setters."""
-    found: set[str] = set()
-    words = [it.__name__ if type(it := piece.space.get(name)) is FunctionType else name for name in piece.code.co_names]
-    for module, names, use, _ in statements.chains(piece.code) if not _VERBS.isdisjoint("_".join(words).split("_")) else ():
-        if names and use is not statements.Use.SET:
-            first = piece.space.get(names[0])
-            own = first.__name__ if len(names) == 1 and type(first) is FunctionType else None
-            if module or own or (len(names) > 1 and is_a(first, ModuleType)):
-                name = own or names[-1]
-                found.update((name, names[-1]) if name not in _RULED and not _VERBS.isdisjoint(name.split("_")) else ())
-    return found
+    own = {name: it.__name__ for name in piece.code.co_names if type(it := piece.space.get(name)) is FunctionType}
+    named = {it for it in piece.code.co_names if it not in _RULED and not _VERBS.isdisjoint(f"{it}_{own.get(it)}".split("_"))}
+    return {
+        names[-1]
+        for module, names, use, _ in (statements.chains(piece.code) if named else ())
+        if use is not statements.Use.SET and not named.isdisjoint(names[-1:])
+        if module or names[0] in own or is_a(piece.space.get(names[0]), ModuleType)
+    }
 
 
 def _runs_file(code: CodeType) -> bool:
