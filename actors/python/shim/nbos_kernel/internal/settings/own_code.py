@@ -8,7 +8,7 @@ import marshal
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
+from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, NamedTuple
 
 from nbos_kernel.objects.classify import ATOMS, is_a
@@ -32,6 +32,11 @@ class Piece(NamedTuple):
 def copy_of(code: CodeType) -> CodeType:
     """The caches of `statements` get a copy. A lambda or a comprehension that they held would look like a library's callback."""
     return marshal.loads(marshal.dumps(code)) if CodeType in map(type, code.co_consts) else code
+
+
+def _unwrapped(it: Any) -> list[FunctionType]:
+    """Other objects are not asked: a ``partial`` behaves differently once it has a dictionary."""
+    return holders.functions_of(it) if type(it) in (FunctionType, MethodType, classmethod, staticmethod) else []
 
 
 class OwnCode:
@@ -84,11 +89,11 @@ class OwnCode:
             elif self._has_made(cls):
                 yield from self._methods(cls, (*names, "__init__" if cls is value else "__call__", "__enter__"))
             else:
-                yield from ((it, None) for it in holders.functions_of(value))
+                yield from ((it, None) for it in _unwrapped(value))
 
     def _methods(self, cls: type, names: Iterable[str]) -> Iterator[tuple[FunctionType, type]]:
         for methods in map(vars, filter(self._has_made, cls.__mro__)):
-            yield from ((it, cls) for name in names if name in methods for it in holders.functions_of(methods[name]))
+            yield from ((it, cls) for name in names if name in methods for it in _unwrapped(methods[name]))
 
     def _has_made(self, cls: type) -> bool:
         return self.is_home(holders.attributes(cls).get("__module__"))
