@@ -128,3 +128,8 @@ CHANGES = [
 def test_each_change_of_a_sealed_module_survives_a_crash():
     steps = [step for it in CHANGES for step in (it, CRASH, "u.show()")]
     check_beside_plain([file(PACKAGE), "import utils as u", *steps])
+
+
+def test_a_module_patches_a_library_by_names_in_texts():
+    source = "import collections.abc\nfor name in ('Iterable', 'Set'): setattr(collections, name, getattr(collections.abc, name))"
+    check_beside_plain([file(source), "import utils", CRASH, "import collections; print(collections.Iterable, collections.Set)"])

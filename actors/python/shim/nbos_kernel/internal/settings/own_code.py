@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import dis
+import itertools
 import marshal
 import sys
 from collections.abc import Iterable, Iterator
@@ -37,6 +38,11 @@ def copy_of(code: CodeType) -> CodeType:
 def _unwrapped(it: Any) -> list[FunctionType]:
     """Other objects are not asked: a ``partial`` behaves differently once it has a dictionary."""
     return holders.functions_of(it) if type(it) in (FunctionType, MethodType, classmethod, staticmethod) else []
+
+
+def _sets_global_by_text(code: CodeType) -> bool:
+    pairs = itertools.pairwise(statements.steps_of(code))
+    return any(it.argval == "setattr" and owner.opname in ("LOAD_NAME", "LOAD_GLOBAL") for it, owner in pairs)
 
 
 class OwnCode:
@@ -118,6 +124,8 @@ class OwnCode:
             if not _SETS.isdisjoint(code.co_code[::2]):
                 sets = (it for it in statements.chains(code) if it.use is statements.Use.SET)
                 found.stores.update(it.names[-1] for it in sets if it.module or self._is_foreign(space.get(it.names[0])))
+            if "setattr" in code.co_names and _sets_global_by_text(code):
+                found.stores.update(it for it in statements.constants(code) if type(it) is str)
             for it in (space[name] for name in code.co_names if name in space):
                 if is_a(it, ModuleType):
                     names = [] if space is self._namespace else [holders.attributes(it).get("__name__")]
