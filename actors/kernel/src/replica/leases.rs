@@ -38,6 +38,8 @@ pub(super) struct Leases {
     asked: u64,
     /// The cell that asked last, and since when it waits.
     cell: Option<(String, Micros)>,
+    /// The wish, the devices and the deadline of the last request, if that was firm.
+    firm: Option<(GpuWish, BTreeSet<u32>, Micros)>,
 }
 
 /// A lease with its entry in the accounts. The lease ends when this is dropped, so also with a replica that is killed or panics.
@@ -130,6 +132,7 @@ impl Leases {
             prefers,
         } = candidates;
         let (count, on_condition) = (wish.count, matches!(terms, Terms::Conditional));
+        self.firm = (!on_condition).then(|| (wish.clone(), among.clone(), now().saturating_add(within)));
         // The executor alone decides whether its cell goes on waiting.
         let elsewhere = (!on_condition).then(|| ask_other_hosts(cx, &wish));
         let request = LeaseRequest {
@@ -216,6 +219,17 @@ impl Leases {
             Message::Leased { asked, msg_id, lease }
         });
         self.waiting = Some((asked, ScopedTask::new(waiting)));
+    }
+
+    /// Asks again for a waiting cell, if other devices will do for it by now.
+    pub(super) fn reconsider(&mut self, cx: &Context, core: &Core, candidates: impl FnOnce(GpuWish) -> Candidates) {
+        let (Some(_), Some((msg_id, _)), Some((wish, among, until))) = (&self.waiting, &self.cell, &self.firm) else {
+            return;
+        };
+        let (candidates, within) = (candidates(wish.clone()), until.saturating_sub(now()));
+        if candidates.among != *among {
+            self.ask(cx, core, msg_id.clone(), candidates, within, Terms::Firm);
+        }
     }
 
     /// Takes the ledger's answer. None if the request was withdrawn while the answer was on its way.

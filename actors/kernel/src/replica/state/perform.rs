@@ -146,7 +146,12 @@ impl State {
                 process.order(cx, ShimOrder::GpuLent { need, devices });
             }
             ChildCommand::Vacate => self.cuda.vacate(cx, process),
-            ChildCommand::Suspend => self.cuda.ask_to_suspend(cx, process),
+            ChildCommand::Suspend => {
+                self.cuda.ask_to_suspend(cx, process);
+                // A cell that waits already would get any GPUs, and the process resumes only on its own.
+                self.leases
+                    .reconsider(cx, core, |wish| self.cuda.candidates(cx, core, wish));
+            }
             ChildCommand::StandBy { again } => process.stand_by(cx, again),
             ChildCommand::Touches { id, code, of } => {
                 let files = core.state().pinned().iter().filter(|pin| pin.is_file());
