@@ -43,7 +43,8 @@ class Watched(Session):
         self.folder, self._log = folder / "site-packages", folder / "looks"
         self.folder.mkdir()
         (self.folder / "spy.py").write_text(SPY % str(self._log))
-        self.run(f"import sys; sys.path.append({str(self.folder)!r}); exec(open({str(self.folder / 'spy.py')!r}).read(), {{}})")
+        # The spy runs as an installed file, because the patches of the user's own code would travel.
+        self.run(f"import runpy, sys; sys.path.append({str(self.folder)!r}); runpy.run_path({str(self.folder / 'spy.py')!r});")
 
     def looks(self) -> set[str]:
         """The looks since the last call."""
