@@ -1,10 +1,14 @@
 """A setting travels wherever the user's code makes it: in a function, a module beside the notebook, or a script."""
 
+import sys
+from importlib.util import module_from_spec, spec_from_file_location
 from textwrap import indent
 
 import pytest
 from beside import CRASH, MOVE, check_beside_plain
 from moving import moving
+
+from nbos_kernel.internal.settings.own_code import OwnCode
 
 IMPORTS = """\
 import collections.abc, gettext, logging, multiprocessing as mp, os, reprlib, ssl, wave as sound, zoneinfo
@@ -24,6 +28,7 @@ SETTINGS = {
     "ET.register_namespace('q', 'urn:q')": "ET.tostring(ET.Element('{urn:q}a'))",
     "collections.abc.Sequence.register(F)": "issubclass(F, collections.abc.Sequence)",
 }
+ASKING = f"{IMPORTS}print({', '.join(SETTINGS.values())})"
 BODY = "\n".join(SETTINGS) + "\n"
 FUNCTION = "def setup():\n" + indent(BODY, "    ")
 CLASS = "class Job:\n  def __init__(self): self.prepare()\n  def prepare(self):\n" + indent(BODY, "    ")
@@ -44,13 +49,47 @@ WAYS = {
     "script": [file(IMPORTS + FUNCTION + "if __name__ == '__main__': setup()"), "%run utils.py"],
     "runpy": [file(IMPORTS + BODY), "import runpy; runpy.run_path('utils.py');"],
     "exec": [f"exec({IMPORTS + BODY!r}, {{}})"],
+    "autoreload": [file(""), "%load_ext autoreload\n%autoreload 2", "import utils", file(IMPORTS + BODY), "1"],
+    "autoreload_now": [file(""), "%load_ext autoreload", "import utils", file(IMPORTS + BODY), "%autoreload"],
+}
+# Each pair has the line of a module that keeps `setup`, and the cell that calls it without its name.
+HOLDERS = {
+    "table": ("STEPS = {'first': [setup]}", "u.STEPS['first'][0]()"),
+    "cache": ("once = functools.cache(setup)", "u.once()"),
+    "partial": ("bound = functools.partial(setup)", "u.bound()"),
+    "closure": ("timed = (lambda f: lambda: f())(setup)", "u.timed()"),
+    "default": ("def run(step=setup): step()", "u.run()"),
+    "property": ("class A: ready = property(lambda it: setup())", "u.A().ready"),
+    "cached_property": ("class A: ready = functools.cached_property(lambda it: setup())", "u.A().ready"),
+    "attribute": ("class A:\n  def run(self): self.hooks[0]()\na = A(); a.hooks = [setup]", "u.a.run()"),
+    "special_method": ("class A:\n  def __getitem__(self, key): setup()", "u.A()[0]"),
+    "dataclass": ("@dataclasses.dataclass\nclass A:\n  def __post_init__(self): setup()", "u.A();"),
+    "text": ("", "getattr(u, 'setup')()"),
 }
 
 
 @pytest.mark.parametrize("way", WAYS)
 def test_settings_survive_a_crash_and_a_move(way):
-    asking = f"{IMPORTS}print({', '.join(SETTINGS.values())})"
-    check_beside_plain([*WAYS[way], CRASH, asking, MOVE, asking])
+    check_beside_plain([*WAYS[way], CRASH, ASKING, MOVE, ASKING])
+
+
+@pytest.mark.parametrize("holder", HOLDERS)
+def test_a_function_is_found_in_its_holder(holder, tmp_path, monkeypatch):
+    keeping, calling = HOLDERS[holder]
+    (path := tmp_path / "u.py").write_text(f"import dataclasses, functools\ndef setup(): pass\n{keeping}")
+    monkeypatch.setitem(sys.modules, "u", module := module_from_spec(spec_from_file_location("u", path)))
+    module.__loader__.exec_module(module)
+    names = {"u": module}
+    assert module.setup.__code__ in [it.code for it in OwnCode(names).add(compile(calling, "", "exec"), names)]
+    assert len(OwnCode(names).add(compile("u.__name__", "", "exec"), names)) == 1
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("holder", HOLDERS)
+def test_settings_of_a_held_function_survive_a_crash(holder):
+    keeping, calling = HOLDERS[holder]
+    source = f"import dataclasses, functools\n{IMPORTS}{FUNCTION}{keeping}"
+    check_beside_plain([file(source), "import utils as u", calling, CRASH, ASKING])
 
 
 def test_a_patch_before_an_import_in_the_same_cell_is_kept():

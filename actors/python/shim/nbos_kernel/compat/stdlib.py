@@ -92,8 +92,8 @@ def count_log_times_from(start: float) -> None:
     records._startTime = type(records._startTime)(start if isinstance(records._startTime, float) else start * 1e9)
 
 
-def around_imports(before: Callable[[str], None], after: Callable[[str], None]) -> None:
-    """Tells the name of each module that is imported. A wrapper of the import itself would show in tracebacks and warnings."""
+def around_imports(before: Callable[[str], None], after: Callable[[str], None], reloading: Callable[[str], None] = lambda _: None) -> None:
+    """Tells the name of each module that is imported or reloaded. A wrapper of the import would show in tracebacks and warnings."""
     machinery: Any = importlib.import_module("importlib._bootstrap")
 
     class Lock(machinery._ModuleLockManager):
@@ -103,6 +103,8 @@ def around_imports(before: Callable[[str], None], after: Callable[[str], None]) 
             self.is_new = name not in sys.modules
             if self.is_new:
                 before(name)
+            elif name in vars(importlib)["_RELOADING"]:
+                reloading(name)
 
         def __exit__(self, *error: object) -> None:
             super().__exit__(*error)

@@ -23,7 +23,7 @@ _VERBS = frozenset({"set", "register", "deregister", "unregister", "enable", "di
 # These functions have rules of their own.
 _RULED = frozenset(name for it in libraries() for name in it.calls)
 # Python runs a file or a text through these functions, if not through an import.
-_RUNNERS = frozenset({"exec", "exec_module", "reload", "run_module", "run_path"})
+_RUNNERS = frozenset({"exec", "exec_module", "run_module", "run_path"})
 # A profiled call is slow, so the rest of a long one runs freely.
 _MOST_EVENTS = 20_000
 

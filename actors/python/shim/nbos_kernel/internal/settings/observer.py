@@ -77,7 +77,7 @@ class Observer:
             return run(code_obj, *args, **kwargs)
 
         shell.run_code = run_code
-        stdlib.around_imports(self._before_import, self._after_import)
+        stdlib.around_imports(self._before_import, self._after_import, functools.partial(self.guarded, self._before_reload))
 
     def guarded(self, step: Callable[..., None], *arguments: Any) -> None:
         try:
@@ -231,18 +231,28 @@ class Observer:
             frame = frame.f_back
         package, is_asked = name.partition(".")[0], self._own.is_own(frame.f_globals) or frame.f_code in self._own.pieces
         if is_asked and not _is_installed(package):
-            # A module of the notebook does not run again elsewhere, so its code counts as the cell's.
-            self._is_armed = self._has_run = True
-            self._named |= self.used
-            if self.used:
-                self.settle()
-            if self.code is not None:
-                (calls := self._follow(self.code)).renew()
-                calls.resume()
+            self._begin_own_module()
             return
         self._importing, self._importer = (name, is_asked), id(frame.f_globals)
         if self._has_run and (is_asked or self.census.is_small(package)):
             self._collect(None if is_asked else {package})
+
+    def _before_reload(self, name: str) -> None:
+        if self._importing is None and not _is_installed(name):
+            # ``%autoreload`` works before the cell's first statement.
+            if self.code is None:
+                self.statement(compile("pass", "<nbos>", "exec", dont_inherit=True))
+            self._begin_own_module()
+
+    def _begin_own_module(self) -> None:
+        """A module of the notebook does not run again elsewhere, so its code counts as the cell's."""
+        self._is_armed = self._has_run = True
+        self._named |= self.used
+        if self.used:
+            self.settle()
+        if self.code is not None:
+            (calls := self._follow(self.code)).renew()
+            calls.resume()
 
     def _after_import(self, name: str) -> None:
         if self._importing is not None and self._importing[0] == name:

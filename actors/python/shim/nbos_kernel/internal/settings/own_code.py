@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import ast
 import dis
+import functools
+import gc
 import itertools
 import marshal
 import sys
+from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
+from types import BuiltinFunctionType, CellType, CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, NamedTuple
 
 from nbos_kernel.objects.classify import ATOMS, is_a
@@ -17,8 +20,13 @@ from nbos_kernel.settings import holders, statements
 from nbos_kernel.settings.modules import TRACKED, is_own_module
 from nbos_kernel.settings.places import Scope
 
-# One search finds so many pieces at most.
+# One search finds so many pieces at most, and takes so many objects out of containers and instances.
 _MOST = 200
+# A longer container is taken for data.
+_SHORT = 64
+_CONTAINERS: tuple[Any, ...] = (dict, list, tuple, set, frozenset, deque)
+_CACHED = type(functools.cache(len))
+_WRAPPERS = (FunctionType, MethodType, CellType, classmethod, staticmethod, property, functools.partial, functools.cached_property, _CACHED)
 _SETS = frozenset({dis.opmap["STORE_ATTR"], dis.opmap["DELETE_ATTR"]})
 
 
@@ -35,9 +43,14 @@ def copy_of(code: CodeType) -> CodeType:
     return marshal.loads(marshal.dumps(code)) if CodeType in map(type, code.co_consts) else code
 
 
-def _unwrapped(it: Any) -> list[FunctionType]:
-    """Other objects are not asked: a ``partial`` behaves differently once it has a dictionary."""
-    return holders.functions_of(it) if type(it) in (FunctionType, MethodType, classmethod, staticmethod) else []
+def _held(it: Any) -> list[Any]:
+    """The objects in a wrapper or a short container. The collector tells them without running code or making a dictionary."""
+    if type(it) is _CACHED:
+        return holders.functions_of(it)
+    if type(it) is FunctionType:
+        return [*(it.__closure__ or ()), *(it.__defaults__ or ()), it.__kwdefaults__, *holders.functions_of(it)]
+    size = next((cls.__len__(it) for cls in _CONTAINERS if is_a(it, cls)), 0)
+    return gc.get_referents(it) if size <= _SHORT else []
 
 
 def _sets_global_by_text(code: CodeType) -> bool:
@@ -51,6 +64,7 @@ class OwnCode:
     def __init__(self, namespace: dict[str, Any]) -> None:
         self._namespace = namespace
         self._homes = {"__main__": True}
+        self._taken: set[int] = set()
         self.pieces: dict[CodeType, Piece] = {}
 
     def is_own(self, space: dict[str, Any]) -> bool:
@@ -71,6 +85,7 @@ class OwnCode:
         self._search([it for it in self.pieces.values() if it.space is self._namespace])
 
     def _search(self, work: list[Piece]) -> list[Piece]:
+        self._taken.clear()
         new = {it.code: it for it in work if it.code not in self.pieces}
         for piece in work:
             for function, cls in self._functions(piece) if len(new) < _MOST else ():
@@ -82,24 +97,40 @@ class OwnCode:
         return list(new.values())
 
     def _functions(self, piece: Piece) -> Iterator[tuple[FunctionType, type | None]]:
-        names, seen = piece.code.co_names, set()
-        values = [piece.space.get(name, sys.modules.get(name)) for name in names]
-        yield from () if piece.cls is None else self._methods(piece.cls, names)
-        for value in values:
+        names, seen, classes = piece.code.co_names, set(), set()
+        if "getattr" in names:
+            names += tuple(it for it in statements.constants(piece.code) if type(it) is str)
+        # Each value has the class in which it was found.
+        work: list[tuple[Any, type | None]] = [(piece.space.get(name, sys.modules.get(name)), None) for name in names]
+        work += () if piece.cls is None else self._members(piece.cls, names)
+        for value, owner in work:
             if type(value) in ATOMS or id(value) in seen:
                 continue
             seen.add(id(value))
             cls: Any = value if is_a(value, type) else type(value)
             if is_a(value, ModuleType):
-                values += map(space.get, names) if self.is_own(space := holders.attributes(value)) else ()
-            elif self._has_made(cls):
-                yield from self._methods(cls, (*names, "__init__" if cls is value else "__call__", "__enter__"))
-            else:
-                yield from ((it, None) for it in _unwrapped(value))
+                work += [(space.get(name), None) for name in names] if self.is_own(space := holders.attributes(value)) else ()
+            elif is_a(value, *_WRAPPERS):
+                yield from [(value, owner)] if type(value) is FunctionType else ()
+                work += [(it, owner) for it in _held(value)]
+            elif (is_own := self._has_made(cls)) or is_a(value, *_CONTAINERS):
+                if is_own and (id(cls), cls is value) not in classes:
+                    classes.add((id(cls), cls is value))
+                    work += self._members(cls, (*names, *self._special(cls, is_new=cls is value)))
+                if cls is not value and len(self._taken) < _MOST:
+                    held = {id(it): it for it in _held(value) if gc.is_tracked(it) and it is not cls and id(it) not in self._taken}
+                    self._taken.update(held)
+                    work += [(it, None) for it in held.values()]
 
-    def _methods(self, cls: type, names: Iterable[str]) -> Iterator[tuple[FunctionType, type]]:
-        for methods in map(vars, filter(self._has_made, cls.__mro__)):
-            yield from ((it, cls) for name in names if name in methods for it in _unwrapped(methods[name]))
+    def _members(self, cls: type, names: Iterable[str]) -> Iterator[tuple[Any, type]]:
+        for members in map(vars, filter(self._has_made, cls.__mro__)):
+            yield from ((members[name], cls) for name in names if name in members)
+
+    def _special(self, cls: type, *, is_new: bool) -> Iterator[str]:
+        """Python calls these methods for code that does not name them."""
+        for members in map(vars, filter(self._has_made, cls.__mro__)):
+            special = (name for name, it in members.items() if type(it) is FunctionType and str(name)[:2] == "__")
+            yield from (name for name in special if is_new or not name.endswith("_init__"))
 
     def _has_made(self, cls: type) -> bool:
         return self.is_home(holders.attributes(cls).get("__module__"))
