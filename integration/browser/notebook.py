@@ -19,7 +19,7 @@ from collections.abc import Callable
 from pathlib import Path
 from urllib.parse import quote
 
-from playwright.sync_api import Locator, Page, expect, sync_playwright
+from playwright.sync_api import Locator, Page, Response, expect, sync_playwright
 
 # Other programs may need the processor as well.
 PATIENCE = int(os.environ.get("NBOS_PATIENCE", "90")) * 1000
@@ -302,10 +302,20 @@ def browse(step: Callable[[Page, str, str], None], address: str, token: str, dir
         browser.set_default_timeout(PATIENCE)
         page = browser.pages[0]
         page.on("console", lambda said: print(said.type, said.text, file=log))
-        page.on("response", lambda answer: print(answer.status, answer.request.method, answer.url, file=log))
+
+        def note(answer: Response) -> None:
+            # The page's own files are hundreds, and would hide what came before a failure.
+            if answer.status >= 400 or "/static/" not in answer.url:
+                print(answer.status, answer.request.method, answer.url, file=log)
+
+        page.on("response", note)
         page.on("requestfailed", lambda request: print("failed", request.method, request.url, request.failure, file=log))
         try:
             step(page, address, token)
+        except AssertionError:
+            for shown in page.locator(".jp-Dialog, .jp-toast-message, .jp-mod-dirty, .jp-CodeCell").all():
+                print(f"{shown.get_attribute('class')}: {shown.inner_text()[:200]!r}", file=sys.stderr)
+            raise
         finally:
             page.screenshot(path=f"{name}-end.png")
             browser.close()

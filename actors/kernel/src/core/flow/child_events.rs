@@ -122,7 +122,9 @@ impl Core {
 
     /// Clients' messages that waited for the process reach it.
     fn flush_backlog(&mut self) {
-        if !self.child_is_current() && !self.turn.has_begun() {
+        // A standby's process is not heard, so a message waits until the log has made this replica the executor.
+        let can_answer = self.child_is_current() && self.acting_here();
+        if !can_answer && !self.turn.has_begun() {
             return;
         }
         while let Some((channel, message)) = self.clients.next_kept() {

@@ -216,7 +216,11 @@ impl Solo {
     }
 
     pub(super) fn submit_with(&mut self, id: &str, meta: &Value) -> Option<KernelReply> {
-        let header = json!({"msg_id": id, "msg_type": "execute_request", "session": "client"});
+        self.sends("execute_request", id, meta)
+    }
+
+    pub(super) fn sends(&mut self, msg_type: &str, id: &str, meta: &Value) -> Option<KernelReply> {
+        let header = json!({"msg_id": id, "msg_type": msg_type, "session": "client"});
         let mut message = JupyterMessage::build(&header, Bytes::from_static(b"{}"), &json!({"code": "x"}));
         message.metadata = json!({"nbos": meta}).to_string().into();
         self.ask(KernelRequest::Submit {

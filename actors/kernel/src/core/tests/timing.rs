@@ -9,7 +9,7 @@ use nbos_protocol::internal::{ErrorCode, KernelReply, KernelRequest};
 
 use super::solo::Solo;
 use crate::core::{Action, ChildCommand, Event, Liveness};
-use crate::state::{AbortReason, CellStarted, Command, Executor, KernelState, PermitRenewed};
+use crate::state::{AbortReason, CellStarted, Command, Executor, ExecutorChanged, KernelState, PermitRenewed};
 
 const OTHER: Executor = Executor {
     replica: 2,
@@ -207,4 +207,28 @@ fn a_revocation_that_a_renewal_has_overtaken_changes_nothing() {
     assert!(matches!(*kernel.proposed[0], Command::PermitRevoked(_)));
     kernel.other_renews(1, false);
     assert_eq!(kernel.cuts_after().0, 120);
+}
+
+#[test]
+fn a_message_reaches_the_successors_process_only_when_its_reply_would_be_heard() {
+    for msg_type in ["kernel_info_request", "complete_request", "comm_msg"] {
+        let mut kernel = Solo::new();
+        let changed = ExecutorChanged {
+            epoch: kernel.core.state().epoch().next(),
+            executor: OTHER,
+            cell: None,
+        };
+        kernel.step(Event::Applied(Arc::new(Command::ExecutorChanged(changed))));
+        kernel.python_starts();
+        kernel.executor_is(Liveness::Ended { incarnation: 1 });
+        assert!(kernel.core.child_is_current() && !kernel.core.acting_here());
+        let sent = |kernel: &Solo| {
+            let orders = kernel.orders.iter();
+            orders.filter(|it| matches!(it, ChildCommand::Send { .. })).count()
+        };
+        kernel.sends(msg_type, "first", &serde_json::json!({}));
+        assert_eq!(sent(&kernel), 0, "{msg_type}");
+        kernel.commit();
+        assert_eq!(sent(&kernel), 1, "{msg_type}");
+    }
 }
