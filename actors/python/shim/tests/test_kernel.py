@@ -403,3 +403,31 @@ def test_a_mock_keeps_its_class_on_every_host(pair: tuple[Child, Child]) -> None
         assert manifest.follow(here) == []
         assert here.execute("len(type(seq).__mro__)").text == depth
     assert pair[0].execute("last, seq.call_count").text == "(2, 3)"
+
+
+@pytest.mark.parametrize(
+    ("channel", "kind", "content"),
+    [
+        ("shell", "kernel_info", {}),
+        ("control", "kernel_info", {}),
+        ("shell", "comm_info", {}),
+        ("shell", "is_complete", {"code": "if x:"}),
+        ("shell", "inspect", {"code": "len", "cursor_pos": 3}),
+    ],
+)
+def test_a_question_is_answered_again(child: Child, channel, kind, content) -> None:
+    way, request = getattr(child.client, f"{channel}_channel"), child.client.session.msg(f"{kind}_request", content)
+    for _ in range(2):
+        way.send(request)
+        while (reply := way.get_msg(timeout=DEADLINE))["parent_header"]["msg_id"] != request["msg_id"]:
+            pass
+        assert reply["msg_type"] == f"{kind}_reply"
+
+
+def test_the_copy_of_a_cell_does_not_run(child: Child) -> None:
+    child.execute("runs = 0")
+    request = child.client.session.msg("execute_request", {"code": "runs += 1", "silent": False})
+    child.client.shell_channel.send(request)
+    child.result(request["msg_id"])
+    child.client.shell_channel.send(request)
+    assert child.execute("print(runs)").text == "1\n"

@@ -24,6 +24,7 @@ from traitlets.config import Config
 
 from nbos_kernel.compat import check
 from nbos_kernel.graph import ports
+from nbos_kernel.internal.run import repeats
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import environment
 from nbos_kernel.run import comm_routes, debugger, exits, gpu_magic, history_magics, lean, saver
@@ -76,6 +77,7 @@ class KernelApp(IPKernelApp):
         outputs: Any = self.iopub_thread
         outputs.schedule(lambda: outputs.schedule(lambda: None))
         lean.after_start(self)
+        repeats.allow(self.session)
         comm_routes.install(self.kernel)
         exits.install(self.kernel)
         gpu_magic.register(self.shell)
