@@ -312,14 +312,14 @@ class LibraryState(Setting):
         for place, (change, verdict) in judged.items():
             if verdict is Verdict.OWN or verdict <= Verdict.LIKELY and change.now is True and id(change.holder) in half:
                 continue
-            if place in taken and holders.is_key(change.key) and (verdict is Verdict.MEANT or _root(change) not in spoiled):
+            if place in taken and _has_key(change) and (verdict is Verdict.MEANT or _root(change) not in spoiled):
                 self._census.leave(place)
                 self._add(library, change, verdict)
             elif change.how not in (ITEM, CONTENT):
                 self._census.follow(change)
 
     def _why_it_stays(self, change: Change, verdict: Verdict) -> str | None:
-        if not holders.is_key(change.key) and change.now is not MISSING:
+        if not _has_key(change) and change.now is not MISSING:
             return f"{holders.text_of(change.path)} has a key that means nothing in another process"
         if verdicts.is_mirror(change):
             return f"{holders.text_of(change.path)} is kept in compiled code too"
@@ -340,11 +340,12 @@ class LibraryState(Setting):
         for it in parts[1:]:
             if id(it) not in self._paths and id(it) not in apart:
                 self._share(self._path_of(it))
-        if holders.is_plain(change.now):
+        entry = change.now if holders.is_key(change.key) else (change.key, change.now)
+        if holders.is_plain(entry):
             return None
         replaced = {(change.path[0], change.key)} - REPLACED
         REPLACED.update(replaced)
-        why = self._why_not(change.now)
+        why = self._why_not(entry)
         REPLACED.difference_update(replaced)
         return None if why is None else f"{holders.text_of(holders.below(change.path, change.how, change.key))}: {why}"
 
@@ -373,6 +374,9 @@ class LibraryState(Setting):
             if place.path[0] == whole[0] and place.path[1][: len(whole[1])] == whole[1]:  # it was in the value that is replaced
                 self._drop(member)
         member = f"{PREFIX}{library}:{holders.text_of(whole)}"
+        # Two keys may have one name, as a class has that was defined again.
+        while member in self._places and self._places[member].holder is holder and how == ITEM:
+            member += "'"
         self._waiting.pop(member, None)
         rank = 1 + max((it.rank for it in self._places.values() if it.holder is holder), default=0)
         self._places[member] = _Place(path, holder, how, key, before, verdict, rank if how == ITEM and before is MISSING else 0)
@@ -449,6 +453,8 @@ class LibraryState(Setting):
         else:
             known = self._places.get(member)
             original = holders.get(holder, how, key) if known is None else known.original
+            if known is not None and known.key is not key and not holders.is_key(key):
+                holders.put(known.holder, how, known.key, original)  # the key is a new copy
             if is_a(holder, ModuleType):
                 REPLACED.add((path[0], key))
             if form == _AT_LEAST and type(own := holders.get(holder, how, key)) is int:
@@ -490,7 +496,9 @@ class LibraryState(Setting):
         if name not in self._own:
             self._own[name] = {"name": name, "type": "module", "why": why, "home": None, "cell": None, "kind": "library"}
             shown = "this %%cython code" if library.startswith("_cython_magic_") else library
-            self._news.append(f"NB0901: the state of {shown} stays on this host, and cells that use {shown} run here ({why})")
+            # One module of a known library does not bind all cells that use the library.
+            bound = "" if "." in library else f", and cells that use {shown} run here"
+            self._news.append(f"NB0901: the state of {shown} stays on this host{bound} ({why})")
 
     def pinned(self) -> dict[str, dict[str, Any]]:
         return self._elsewhere | self._own
@@ -516,14 +524,14 @@ class LibraryState(Setting):
         news += [f"NB0904: what this cell set in a library may stay on this host: {type(it).__name__}: {it}" for it in errors[:1]]
         if self._elsewhere or self._waiting:
             used = self.used_by(names())
-            for name in sorted(used.intersection(self._elsewhere)):
+            for name in sorted(it for it in self._elsewhere if it.partition(".")[0] + STAYS in used):
                 entry = self._elsewhere.pop(name)
                 home = BOOK.where(entry["home"])
                 where = f"is on host {home} only" if home else "has ended with its Python process"
                 news.append(f"NB0901: this cell ran without the state of {name.removesuffix(STAYS)}, which {where} ({entry['why']})")
             for member, why in list(self._waiting.items()):
                 library, _, text = member.removeprefix(PREFIX).partition(":")
-                if library + STAYS in used and why:
+                if library.partition(".")[0] + STAYS in used and why:
                     self._waiting[member] = ""
                     news.append(f"NB0901: this cell ran without {text}, which could not be set on this host ({why})")
         return news
@@ -537,6 +545,11 @@ def _anchored(change: Change) -> Change:
     if holders.maker_of(row.holder, key) is not None and all(how != CONTENT for how, _ in change.path[1]):
         return change
     return row.change(key, row.copy.get(key, MISSING))
+
+
+def _has_key(change: Change) -> bool:
+    """Whether another process finds the entry. A glance reports only what the notebook has registered, whose key travels with the entry."""
+    return change.row is None or holders.is_key(change.key)
 
 
 def _root(change: Change) -> Any:

@@ -11,6 +11,7 @@ from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any
 
 from nbos_kernel.compat.torch import starts_compiler
+from nbos_kernel.internal.settings.glance import Glance
 from nbos_kernel.internal.settings.own_code import OwnCode, Piece
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.settings import statements
@@ -44,12 +45,18 @@ def _runs_file(code: CodeType) -> bool:
     return not _RUNNERS.isdisjoint(code.co_names) or ("run_line_magic" in code.co_names and "run" in code.co_consts)
 
 
-class Calls:
-    """`meet` gets the frames of the user's code that is not known yet. `enter` gets those of setters, and those that setters reach
-    through short functions. Both are called before the frame's code runs."""
+def _defines(code: CodeType) -> bool:
+    """Whether the statement or file defines a function or a class, which a decorator or a base may register."""
+    has_definition = code.co_name == "<module>" and any(type(it) is CodeType and it.co_name[0] != "<" for it in code.co_consts)
+    return has_definition and any(dis.opname[it].startswith("CALL") for it in code.co_code[::2])
 
-    def __init__(self, statement: CodeType, own: OwnCode, meet: Callable[[FrameType], None], enter: Callable[[FrameType], None]) -> None:
-        self._statement, self._own, self._meet, self._enter = statement, own, meet, enter
+
+class Calls:
+    """`meet` gets the frames of the user's code that is not known yet. The glance gets those of setters, those that setters reach through
+    short functions, and those to which a definition or a setter passes the user's code. Both come before the frame's code runs."""
+
+    def __init__(self, statement: CodeType, own: OwnCode, meet: Callable[[FrameType], None], glance: Glance) -> None:
+        self._statement, self._own, self._meet, self._glance = statement, own, meet, glance
         self._left, self._has_begun = 0, False
         self._setters: dict[CodeType, set[str]] = {}
         # The running frames whose calls are followed have their setters here, or None if every call counts.
@@ -58,7 +65,7 @@ class Calls:
     def expect(self, pieces: Iterable[Piece]) -> None:
         for piece in pieces:
             self._setters[piece.code] = _setters(piece)
-            if not self._has_begun and (self._setters[piece.code] or _runs_file(piece.code)):
+            if not self._has_begun and (self._setters[piece.code] or _runs_file(piece.code) or _defines(piece.code)):
                 self.renew()
 
     def renew(self) -> None:
@@ -98,12 +105,14 @@ class Calls:
         if is_run or self._own.is_own(frame.f_globals):
             if code not in self._setters:
                 self._meet(frame)
-            if self._setters[code]:
+            if self._setters[code] or _defines(code):
                 self._callers[id(frame)] = self._setters[code]
         elif not code.co_filename.startswith("<frozen importlib") and (setters is None or self._is_at(setters, code, caller)):
-            if len(code.co_names) < THIN:
-                self._callers[id(frame)] = None
-            self._enter(frame)
+            self._callers[id(frame)] = None if len(code.co_names) < THIN else set()
+            self._glance.enter(frame)
+        elif id(caller) in self._callers and code.co_name != "<module>" and any(map(self._own.is_code, frame.f_locals.values())):
+            self._callers[id(frame)] = set()
+            self._glance.receive(frame)
 
     def _is_at(self, setters: set[str], code: CodeType, caller: FrameType) -> bool:
         """Whether the caller calls one of these. A decorator or a class hides the name, so the caller's line counts too."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import collections
 import itertools
 import sys
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from types import BuiltinFunctionType, CodeType, FrameType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
@@ -21,6 +21,7 @@ from nbos_kernel.objects.libraries import KNOWN
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.settings import holders, patches, statements, tables, torch_options
 from nbos_kernel.settings.holders import ATTRIBUTE, CONTENT, ITEM, Path
+from nbos_kernel.settings.library import Library
 from nbos_kernel.settings.modules import is_made_here
 from nbos_kernel.settings.watches import PROPERTY, THIN, ask
 
@@ -29,11 +30,15 @@ _OBSERVED = KNOWN - tables.APART - patches.SHELL
 _TABLES: dict[type, str] = {dict: ITEM, collections.OrderedDict: ITEM, list: CONTENT, set: CONTENT}
 # One statement has at most so many places noted.
 _MOST = 1000
+# The user's code is looked for among so many objects of an entry.
+_MOST_IN_ENTRY = 30
 
 
 class _User(NamedTuple):
     module: str
     code: CodeType
+    # The function is followed only because it has got the user's code, so its other work does not count.
+    only_receives: bool = False
 
 
 class _Noted(NamedTuple):
@@ -54,7 +59,7 @@ class Glance:
         self._properties: list[Change] = []
         # The assignments in functions that have run, with their globals.
         self._stores: list[tuple[statements.Chain, dict[str, Any]]] = []
-        self._seen: set[tuple[int, int]] = set()
+        self._seen: set[tuple[int, int, bool]] = set()
 
     def add(self, pieces: Iterable[Piece], *, is_again: bool = False) -> None:
         """This code is about to run. After an import, it leads to further places."""
@@ -72,33 +77,49 @@ class Glance:
     def enter(self, frame: FrameType) -> None:
         """The statement has come to this function."""
         code = frame.f_code
-        owner = frame.f_locals.get("self") if code.co_varnames[:1] == ("self",) else None
-        path = holders.path_of(owner) if _is_observed(owner) else None
-        self._note_user(_User(frame.f_globals["__name__"], code), owner, path)
+        self._note_user(_User(frame.f_globals["__name__"], code), *_owner(frame))
         if _is_observed(sys.modules.get(frame.f_globals["__name__"])):
             self._stores += [(it, frame.f_globals) for it in statements.chains(code) if it.use is statements.Use.SET]
 
-    def changes(self) -> Iterator[Change]:
-        """The changes that the notebook has asked for."""
+    def receive(self, frame: FrameType) -> None:
+        """This function has got a function or a class of the user, and may put it into a table."""
+        for code in (frame.f_code, *(it for it in frame.f_code.co_consts if type(it) is CodeType)):
+            self._note_user(_User(frame.f_globals["__name__"], code, only_receives=True), *_owner(frame))
+
+    def changes(self, is_code: Callable[[Any], bool]) -> Iterator[Change]:
+        """The changes that the notebook has asked for. `is_code` tells the user's functions and classes."""
+        registrars: set[_User | None] = set()
+        # These entries count if their function has also registered the user's code, such as a table of its names.
+        beside: list[tuple[Change, _User | None]] = []
         self._properties += filter(None, itertools.starmap(_configured, self._stores))
         yield from (it for it in self._properties if holders.is_plain(ask(it.holder, PROPERTY, it.key)))
         for path, holder, name, before, content, user in self._noted.values():
             if not holders.is_same(ATTRIBUTE, before, now := holders.get(holder, ATTRIBUTE, name)):
                 if (
                     user is not None
+                    and not user.only_receives
                     and (_is_option(now) or (type(now) is type(before) and _is_entry(now)))
                     and _sets(user, name, is_table=False)
                 ):
                     yield Change(path, holder, ATTRIBUTE, name, before, now)
             elif content is not None:
                 for change, added in _differences(holders.below(path, ATTRIBUTE, name), now, content):
-                    if all(map(_is_entry, added)) and (user is None or (added and _sets(user, name, is_table=True))):
+                    is_set = user is None or (added and _sets(user, name, is_table=True))
+                    is_entry = holders.is_key(change.key) and all(map(_is_entry, added))
+                    if is_set and user is not None and _registers(change, added, is_code):
+                        registrars.add(user)
                         yield change
+                    elif is_set and is_entry and (user is None or not user.only_receives):
+                        yield change
+                    elif is_entry and not verdicts.is_named_as_own(name):
+                        beside.append((change, user))
+        yield from (change for change, user in beside if user in registrars)
 
     def _note(self, holder: Any, path: Path, code: CodeType, user: _User | None) -> None:
-        if (id(holder), id(code)) in self._seen or len(self._noted) > _MOST:
+        only_receives = user is not None and user.only_receives
+        if (id(holder), id(code), only_receives) in self._seen or len(self._noted) > _MOST:
             return
-        self._seen.add((id(holder), id(code)))
+        self._seen.add((id(holder), id(code), only_receives))
         own, is_module = holders.attributes(holder), is_a(holder, ModuleType)
         classes = () if is_module else (holder if is_a(holder, type) else type(holder)).__mro__[:-1]
         for name in code.co_names:
@@ -108,22 +129,22 @@ class Glance:
             if name[:2] == "__" and not is_a(value, ModuleType) or (is_module and value is MISSING):
                 continue
             method = next((vars(base)[name] for base in classes if name in vars(base)), None) if value is MISSING else value
-            if type(method) in (FunctionType, classmethod, staticmethod) and (user is None or _only_passes_on(code)):
+            if type(method) in (FunctionType, classmethod, staticmethod) and not only_receives and (user is None or _only_passes_on(code)):
                 for function in holders.functions_of(method)[-1:]:
                     self._call(function, None if is_module else holder, path)
-            if type(value) is BuiltinFunctionType:
+            if type(value) is BuiltinFunctionType and not only_receives:
                 torch_options.meet(value.__name__)
             elif is_a(value, type) and user is None and name[:4] == "set_" and type(vars(value).get("__init__")) is FunctionType:
                 self._call(vars(value)["__init__"], None, None)  # a setter that also serves a ``with`` is a class
             if is_a(value, ModuleType, type):
                 if _is_observed(value) and (own_path := holders.path_of(value)) is not None:
                     self._note(value, own_path, code, user)
-            elif type(value) in _TABLES or _is_registry(value):
+            elif _is_table(value):
                 self._noted.setdefault(
                     (id(holder), name, user), _Noted(path, holder, name, value, value.copy() if len(value) < tables.LARGEST else None, user)
                 )
             else:
-                if user is not None:
+                if user is not None and not only_receives:
                     self._noted.setdefault((id(holder), name, user), _Noted(path, holder, name, value, None, user))
                 if value is not MISSING and type(value) not in ATOMS and type(value) is not FunctionType and _is_observed(value):
                     self._note(value, holders.path_of(value) or holders.below(path, ATTRIBUTE, name), code, user)
@@ -148,19 +169,24 @@ class Aliases:
         self._tables: dict[Path, tuple[Any, Any]] = {}
 
     def find(self, code: CodeType, namespace: dict[str, Any], apart: Container[int]) -> None:
-        """Notes the tables that this statement has named and bound. Private ones are often caches, which differ in each process."""
-        bound = {id(it) for it in map(namespace.get, code.co_names) if type(it) in _TABLES and id(it) not in apart}
+        """Notes the tables that this statement has named and bound. A cache differs in each process, so its variable keeps a copy."""
+        bound = {id(it) for it in map(namespace.get, code.co_names) if _is_table(it) and id(it) not in apart}
         work: list[Any] = [namespace.get(name, sys.modules.get(name)) for name in code.co_names] if bound else []
         for module in itertools.islice(work, _MOST):
             for name in code.co_names if type(module) is ModuleType and _is_observed(module) else ():
                 work.append(it := vars(module).get(name))
-                if id(it) in bound and name[:1] != "_" and _is_flat(it) and not holders.is_patched(module, ATTRIBUTE, name):
+                if (
+                    id(it) in bound
+                    and not verdicts.is_named_as_own(name)
+                    and _is_flat(it)
+                    and not holders.is_patched(module, ATTRIBUTE, name)
+                ):
                     bound.remove(id(it))
                     self.new.append((module.__name__, ((ATTRIBUTE, name),)))
                     self.watch(self.new[-1], it)
 
     def watch(self, path: Path, table: Any) -> None:
-        if path[0].partition(".")[0] in _OBSERVED and type(table) in _TABLES and self._tables.get(path, (None,))[0] is not table:
+        if path[0].partition(".")[0] in _OBSERVED and _is_table(table) and self._tables.get(path, (None,))[0] is not table:
             self._tables[path] = table, table.copy()
 
     def changes(self) -> Iterator[Change]:
@@ -170,15 +196,31 @@ class Aliases:
                 yield from found
 
 
-def _is_registry(it: Any) -> bool:
-    """Whether it is a dictionary whose class only adds methods."""
-    cls = type(it)
+def _owner(frame: FrameType) -> tuple[Any, Path | None]:
+    """The object or class whose method runs, and its path."""
+    owner = next((frame.f_locals.get(it) for it in frame.f_code.co_varnames[:1] if it in ("self", "cls")), None)
+    return owner, holders.path_of(owner) if _is_observed(owner) else None
+
+
+def _registers(change: Change, added: list[Any], is_code: Callable[[Any], bool]) -> bool:
+    """Whether the entry holds the user's code. A module with a rule of its own may need more than the entry, such as a compiled call."""
+    if any(it.module == change.path[0] for it in Library.__subclasses__()):
+        return False
+    return any(map(is_code, verdicts.inside((change.key, *added), lambda it: type(it) is dict and "__builtins__" in it, _MOST_IN_ENTRY)))
+
+
+def _is_table(it: Any) -> bool:
+    """A dictionary whose class only adds methods is one, too."""
+    if (cls := type(it)) in _TABLES:
+        return True
     return cls.__bases__ == (dict,) and not holders.attributes(it) and vars(cls).keys() & vars(dict).keys() <= {"__doc__"}
 
 
 def _is_flat(table: Any) -> bool:
-    """Whether a copy of the table shows each change of it."""
-    return 0 < len(table) < tables.LARGEST and all(map(holders.is_fixed, table.items() if is_a(table, dict) else table))
+    """Whether a copy of the table shows each change of it. Handlers, which only have methods or are called, count as code."""
+    items = table.values() if is_a(table, dict) else table
+    is_code = (holders.is_fixed(it) or callable(it) or (_is_entry(it) and not _is_option(it)) for it in items)
+    return len(table) < tables.LARGEST and all(is_code)
 
 
 def _is_observed(it: Any) -> bool:
@@ -217,7 +259,7 @@ def _differences(path: Path, table: Any, before: Any) -> Iterator[tuple[Change, 
         if len(now) != len(before) or not old.issuperset(map(id, now)):
             yield Change(path, table, CONTENT, None, tuple(before), now), [it for it in now if id(it) not in old]
     elif not (holders.is_same(CONTENT, before, table) and holders.is_same(CONTENT, before.values(), table.values())):
-        for key in filter(holders.is_key, before | table):
+        for key in before | table:
             if not holders.is_same(ITEM, was := before.get(key, MISSING), value := table.get(key, MISSING)):
                 yield Change(path, table, ITEM, key, was, value), [] if value is MISSING else [value]
 

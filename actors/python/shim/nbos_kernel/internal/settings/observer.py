@@ -110,7 +110,7 @@ class Observer:
 
     def _follow(self, statement: CodeType) -> Calls:
         if self._calls is None:
-            self._calls = Calls(statement, self._own, self._meet, self._glance.enter)
+            self._calls = Calls(statement, self._own, self._meet, self._glance)
             self._expect(self._own.add(statement, self._namespace))
         return self._calls
 
@@ -148,7 +148,7 @@ class Observer:
         glance, reached, self._glance, self._own = self._glance, self._own, Glance(), OwnCode(self._namespace)
         if code is not None:
             self.aliases.find(code, self._namespace, self._apart())
-            self._keep(glance.changes())
+            self._keep(glance.changes(reached.is_code))
         if code is None or self._is_import or not (self.used and self._is_armed):
             return
         reached.again(code)

@@ -70,6 +70,9 @@ class OwnCode:
     def is_own(self, space: dict[str, Any]) -> bool:
         return space is self._namespace or TRACKED.of_globals(space) is not None or self.is_home(space.get("__name__"))
 
+    def is_code(self, it: Any) -> bool:
+        return self.is_own(it.__globals__) if type(it) is FunctionType else is_a(it, type) and self._has_made(it)
+
     def add(self, code: CodeType, space: dict[str, Any]) -> list[Piece]:
         """The new pieces among this code and the functions that it names."""
         codes = [code]
