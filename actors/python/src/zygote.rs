@@ -23,6 +23,9 @@ use crate::process_dir::ProcessDir;
 /// Its imports take a third of a second; a loaded two-core machine needs some seconds.
 const START_WITHIN: Duration = Duration::from_secs(30);
 
+/// A late zygote goes on for so long, while kernels start without it. On a slow disk or a busy host, a new one would be as late.
+const LATE_START_WITHIN: Duration = Duration::from_secs(600);
+
 /// A fork takes two milliseconds, of a zygote that waits for a processor a few tens.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
@@ -250,10 +253,9 @@ impl Supervision {
 
     /// One life of the zygote; says why it ended.
     async fn live(&mut self) -> String {
-        let mut running = match tokio::time::timeout(START_WITHIN, self.launch()).await {
-            Ok(Ok(running)) => running,
-            Ok(Err(why)) => return why,
-            Err(_) => return format!("it did not come up within {} s", START_WITHIN.as_secs()),
+        let mut running = match await_start(self.launch(), &self.told).await {
+            Ok(running) => running,
+            Err(why) => return why,
         };
         self.generation += 1;
         self.note(Status::Running, None);
@@ -361,6 +363,39 @@ impl Running {
     }
 }
 
+async fn await_start<T>(
+    launch: impl Future<Output = Result<T, String>>,
+    told: &watch::Sender<Condition>,
+) -> Result<T, String> {
+    tokio::pin!(launch);
+    if let Ok(outcome) = tokio::time::timeout(START_WITHIN, &mut launch).await {
+        return outcome;
+    }
+    tracing::warn!("the zygote is late; kernels start the ordinary way meanwhile");
+    told.send_replace(Condition::Down);
+    let outcome = tokio::time::timeout(LATE_START_WITHIN - START_WITHIN, launch).await;
+    outcome.unwrap_or_else(|_| Err(format!("it did not come up within {} s", LATE_START_WITHIN.as_secs())))
+}
+
 fn out_of_turn() -> String {
     "it answered what it was not asked".to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_zygote_is_kept_but_no_kernel_waits_for_it() {
+        for (seconds, is_kept, meanwhile) in [
+            (20, true, Condition::Starting),
+            (90, true, Condition::Down),
+            (900, false, Condition::Down),
+        ] {
+            let (told, condition) = watch::channel(Condition::Starting);
+            let launch = tokio::time::sleep(Duration::from_secs(seconds)).map(Ok);
+            assert_eq!(await_start(launch, &told).await.is_ok(), is_kept, "{seconds} s");
+            assert_eq!(*condition.borrow(), meanwhile, "{seconds} s");
+        }
+    }
 }
