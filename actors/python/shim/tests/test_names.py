@@ -13,7 +13,8 @@ from nbos_kernel.graph.names import Bindings
 @pytest.mark.parametrize("seed", range(5))
 def test_any_order_of_cells_applies_and_interrupted_captures(seed: int) -> None:
     chance, space, values = random.Random(seed), {}, [None, 1, "two", []]
-    bindings = Bindings(SimpleNamespace(user_ns=space, user_ns_hidden={}), SimpleNamespace(managed=lambda *_: False))
+    hidden = {}
+    bindings = Bindings(SimpleNamespace(user_ns=space, user_ns_hidden=hidden), SimpleNamespace(managed=lambda *_: False))
     for step in range(5000):
         name, what = chance.choice("abcdef"), chance.randrange(9)
         if what < 3:
@@ -21,7 +22,7 @@ def test_any_order_of_cells_applies_and_interrupted_captures(seed: int) -> None:
         elif what == 3:
             space.pop(name, None)
         elif what == 4:
-            space[f"_i{step % 40}"] = "pass"
+            space[f"_i{step % 40}"] = hidden[f"_i{step % 40}"] = "pass"
         elif what == 5:
             bindings.note(name, id(chance.choice(values)))
         elif what == 6:

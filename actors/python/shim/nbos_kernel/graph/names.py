@@ -14,11 +14,12 @@ from operator import ne
 from typing import Any
 
 from nbos_kernel.compat.torch import is_of_compiler
+from nbos_kernel.internal.settings.odd_names import is_odd
 from nbos_kernel.objects.classify import defines, is_notebook_class
 from nbos_kernel.objects.pins import is_absent
 from nbos_kernel.settings.history import OUTPUT_NAME, History
 
-_INPUT_NAME = re.compile(r"_(i|ii|iii|i\d+)\Z")
+_INPUT_NAME = re.compile(r"_i\d+\Z")
 # Files say in one of these ways that they are closed.
 _CLOSED = {"closed": True, "_closed": True, "is_open": False, "fp": None}
 
@@ -105,9 +106,10 @@ class Bindings:
         return True
 
     def _is_variable(self, name: Any, value: Any) -> bool:
-        if not isinstance(name, str) or is_absent(value) or is_of_compiler(self._namespace, name):
+        if is_odd(name) or is_absent(value) or is_of_compiler(self._namespace, name):
             return False
         # Each process gets `__session__` from its replica, which knows the notebook's present path.
-        if name[:1] == "_" and (name == "__session__" or _INPUT_NAME.match(name) or self._history.managed(name, value)):
+        if name[:1] == "_" and (name in ("__session__", "_i", "_ii", "_iii") or self._history.managed(name, value)):
             return False
-        return not (name in self._own and self._shell.user_ns_hidden.get(name, self) is value and not OUTPUT_NAME.match(name))
+        is_of_shell = name in self._own or _INPUT_NAME.match(name)
+        return not (is_of_shell and self._shell.user_ns_hidden.get(name, self) is value and not OUTPUT_NAME.match(name))

@@ -20,6 +20,7 @@ from nbos_kernel.internal.graph.costs import Costs
 from nbos_kernel.internal.graph.stale import Stale
 from nbos_kernel.internal.packages.own import OwnPython
 from nbos_kernel.internal.settings.keras_seed import KerasSeed
+from nbos_kernel.internal.settings.odd_names import OddNames
 from nbos_kernel.kinds.cython_cells import CythonCells
 from nbos_kernel.kinds.figures import Pyplot
 from nbos_kernel.kinds.logs import Logging
@@ -105,7 +106,7 @@ class Session:
         self.bindings.ready()
         self.project.open()
         self.packages.open()
-        for place in (*hooks(shell, self.history), Comms(shell), NotebookMagics(shell)):
+        for place in (*hooks(shell, self.history), Comms(shell), NotebookMagics(shell), OddNames(self.namespace)):
             self.places.add(place)
         self._hidden = Hidden(shell)
         self.ambient += [Extensions(shell), *settings(shell), self._hidden]
@@ -185,13 +186,14 @@ class Session:
         return sorted(found, key=lambda item: item[0])
 
     def _by_name(self) -> dict[str, Any]:
-        names = self.namespace
+        # The notebook may have variables of its own that are named ``In`` and ``Out``.
+        history = self.shell.history_manager
         tagged = {
-            "namespace": names,
-            "In": names.get("In"),
-            "Out": names.get("Out"),
-            "_dh": names.get("_dh"),
-            "In.raw": self.shell.history_manager.input_hist_raw,
+            "namespace": self.namespace,
+            "In": history.input_hist_parsed,
+            "Out": history.output_hist,
+            "_dh": history.dir_hist,
+            "In.raw": history.input_hist_raw,
             "builtins": vars(builtins),
             "sys.path": sys.path,
             "sys.modules": sys.modules,

@@ -125,7 +125,10 @@ class History:
                 with manager.db_input_cache_lock:
                     manager.db_input_cache.append((number, parsed, raw))
                 name = f"_i{number}"
-                names[name] = self._shell.user_ns_hidden[name] = raw
+                # A later cell may have made a variable of that name.
+                if name not in names or names[name] is self._shell.user_ns_hidden.get(name, self):
+                    names[name] = raw
+                self._shell.user_ns_hidden[name] = raw
                 manager._iii, manager._ii, manager._i, manager._i00 = manager._ii, manager._i, manager._i00, raw
                 names.update(_i=manager._i, _ii=manager._ii, _iii=manager._iii)
             if shown is not None:

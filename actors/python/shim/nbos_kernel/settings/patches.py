@@ -244,7 +244,7 @@ class Patches(Setting):
         if not isinstance(name, str) or is_a(value, types.ModuleType):
             return False
         if self._set is None:
-            inputs = self._namespace.get("In")
+            inputs = self._namespace.get("_ih")
             self._set = set(_set_in(inputs[-1], self._namespace)) if type(inputs) is list and inputs else set()
         if (id(owner), name) in self._set or (type(value) in PLAIN and any(text.rpartition(".")[2] == name for text in self._texts)):
             return True

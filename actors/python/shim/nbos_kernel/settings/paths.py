@@ -31,10 +31,15 @@ class Directory(Setting):
         # imports `multiprocessing`, which takes the directory of that moment; here the kernel has imported it long before.
         multiprocessing.process.ORIGINAL_DIR = ""  # type: ignore[attr-defined]
 
+    @property
+    def _visited(self) -> Any:
+        """This list is ``_dh``, unless the notebook has a variable of that name."""
+        return self._shell.history_manager.dir_hist
+
     def moved(self) -> None:
         self._start, self._identity = os.getcwd(), os.stat(".")
         self._shell.starting_dir = self._start
-        self._shell.user_ns["_dh"][:] = [Path(self._start)]
+        self._visited[:] = [Path(self._start)]
 
     def renamed(self, start: str) -> None:
         """The directory in which the kernel began is at another path. A host with a disk of its own may have a copy there."""
@@ -45,12 +50,10 @@ class Directory(Setting):
             os.chdir(here if os.path.isdir(here) else start)
 
     def _rebase(self, start: str) -> None:
-        history = self._shell.user_ns.get("_dh")
-        visited = [self._pack(str(path)) for path in history] if isinstance(history, list) else []
+        visited = [self._pack(str(path)) for path in self._visited]
         self._start, self._identity = start, os.stat(start)
         self._shell.starting_dir = start
-        if isinstance(history, list):
-            history[:] = [Path(self._unpack(path)) for path in visited]
+        self._visited[:] = [Path(self._unpack(path)) for path in visited]
 
     def _notice_rename(self, here: str) -> None:
         """The directory may be renamed while a cell runs, and the replica tells of that only before the next cell."""
@@ -62,8 +65,8 @@ class Directory(Setting):
 
     def unchanged(self, scope: Scope) -> bool:
         try:
-            seen = os.getcwd(), list(self._shell.user_ns.get("_dh", ()))
-        except (OSError, TypeError):
+            seen = os.getcwd(), list(self._visited)
+        except OSError:
             return False
         same, self._seen = seen == self._seen, seen
         return same
@@ -76,7 +79,7 @@ class Directory(Setting):
         if len(self._pack(here)) == 1:
             self._notice_rename(here)
         self._here = self._pack(here)
-        return self._here, [self._pack(str(path)) for path in self._shell.user_ns.get("_dh", ())]
+        return self._here, [self._pack(str(path)) for path in self._visited]
 
     def _pack(self, path: str) -> tuple[str, ...]:
         """Below the directory a kernel starts in, paths are relative to it: hosts may place it differently."""
@@ -92,9 +95,7 @@ class Directory(Setting):
         self.read()
         os.chdir(self._unpack(here))
         self._here = here
-        history = self._shell.user_ns.get("_dh")
-        if isinstance(history, list):
-            history[:] = [Path(self._unpack(path)) for path in visited]
+        self._visited[:] = [Path(self._unpack(path)) for path in visited]
 
 
 # Stands for the project's own packages, whose directory may be another on each host.
