@@ -168,7 +168,9 @@ class Capture:
     def _widen(self, more: Scope, has_imported: bool) -> None:
         """The running cell has come to code with these names, or that code has imported a library."""
         plan = self._plan
-        if has_imported or more.names - plan.names - self._before_reads or more.stores - plan.stores:
+        if more.loaded:
+            self._session.places.midway(Scope(plan.names, plan.texts, plan.stores, loaded=more.loaded))
+        elif has_imported or more.names - plan.names - self._before_reads or more.stores - plan.stores:
             self._beyond |= more.names
             plan.stores |= more.stores
             self._session.places.midway(Scope(more.names, plan.texts, plan.stores))

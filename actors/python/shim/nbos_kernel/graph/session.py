@@ -44,6 +44,7 @@ from nbos_kernel.settings.magics import NotebookMagics
 from nbos_kernel.settings.modules import Modules, is_made_here
 from nbos_kernel.settings.options import settings
 from nbos_kernel.settings.patches import Patches
+from nbos_kernel.settings.paths import arguments
 from nbos_kernel.settings.places import Places, is_place
 from nbos_kernel.settings.registries import registries
 from nbos_kernel.settings.setting import Setting
@@ -198,7 +199,7 @@ class Session:
             "sys.path": sys.path,
             "sys.modules": sys.modules,
             "warnings.filters": warnings.filters,
-            "sys.argv": sys.argv,
+            "sys.argv": arguments(),
             "sys.meta_path": sys.meta_path,
             "sys.path_hooks": sys.path_hooks,
             "gc.garbage": gc.garbage,

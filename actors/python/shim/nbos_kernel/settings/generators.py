@@ -102,7 +102,8 @@ def _set_c(value: Any) -> None:
 
 
 def generators() -> list[Setting]:
-    rows: list[tuple[Ask, Put]] = [(random.getstate, random.setstate), (_numpy, _set_numpy), (_torch, _set_torch)]
+    # A reload gives ``random`` another generator.
+    rows: list[tuple[Ask, Put]] = [(lambda: random.getstate(), lambda it: random.setstate(it)), (_numpy, _set_numpy), (_torch, _set_torch)]
     rows.append((lambda: tuple(map(bytes, _numba_memory())) or None, _set_numba))
     seeds = Seeds()
     rows += (seeds.read, seeds.write), (_keras_names, _set_keras_names), (_c, _set_c)

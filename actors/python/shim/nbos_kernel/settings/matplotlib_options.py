@@ -10,10 +10,11 @@ import warnings
 from collections.abc import Iterator
 from typing import Any
 
+from nbos_kernel.compat.library import is_being_imported
 from nbos_kernel.objects.classify import is_notebook_class
 from nbos_kernel.objects.pins import Placeholder
 from nbos_kernel.settings.library import Library, equal
-from nbos_kernel.settings.places import PLACE_PREFIX
+from nbos_kernel.settings.places import PLACE_PREFIX, Scope
 
 
 class Matplotlib(Library):
@@ -23,11 +24,26 @@ class Matplotlib(Library):
     _values: tuple[Any, ...] = ()
     _HOST = frozenset({"backend", "backend_fallback", "datapath", "savefig.directory"})
 
+    def __init__(self) -> None:
+        self._default: dict[str, Any] = {}
+
+    def midway(self, scope: Scope) -> None:
+        self._defaults()
+
+    def before(self, scope: Scope) -> None:
+        self._defaults()
+
+    def _defaults(self) -> dict[str, Any]:
+        """A copy is made before the notebook's code runs, because ``rcParams`` shares its lists with the library's defaults."""
+        if not self._default and (module := sys.modules.get(self.module)) is not None and not is_being_imported(module):
+            self._default = {key: _copy(it) for key, it in dict.items(getattr(module, "rcParamsDefault", {}))}
+        return self._default
+
     def differences(self, module: Any) -> tuple[Any, ...]:
-        default = getattr(module, "rcParamsDefault", None)
-        if default is None:
+        if not (default := self._defaults()):
             return ()
         values = tuple(dict.values(module.rcParams))
+        values += tuple(item for it in values if type(it) is list for item in (*it, None))
         if len(values) == len(self._values) and all(map(operator.is_, values, self._values)):
             return self._now
         self._values = values
@@ -44,12 +60,12 @@ class Matplotlib(Library):
         import matplotlib
 
         wanted = dict(value)
-        default = matplotlib.rcParamsDefault
+        default = self._defaults()
         self._values = ()
         backend = wanted.pop("backend", None)
         for key in list(dict.keys(default)):
             if key not in self._HOST and key not in wanted and not equal(dict.get(matplotlib.rcParams, key), dict.get(default, key)):
-                dict.__setitem__(matplotlib.rcParams, key, dict.get(default, key))
+                dict.__setitem__(matplotlib.rcParams, key, _copy(default[key]))
         for key, it in wanted.items():
             if type(it) is not Placeholder:
                 like = dict.get(default, key)
@@ -61,6 +77,10 @@ class Matplotlib(Library):
                 matplotlib.rcParams.update(backend=backend, backend_fallback=False)
             else:
                 matplotlib.use(backend)
+
+
+def _copy(value: Any) -> Any:
+    return list(value) if type(value) is list else value
 
 
 class MatplotlibNames(Library):

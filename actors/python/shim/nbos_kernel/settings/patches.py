@@ -3,7 +3,7 @@
 ``np.mean = wrapper`` changes what every later cell computes, on whichever host. A module or class that a cell can
 reach is compared, value by value, with what it had before the cell; what differs is the notebook's doing if it is
 made of the notebook's objects or if the cell names the attribute. Everything else is the library's own (lazy
-loading, caches) and stays in its process. How a module was before the cell that loaded it is not known: there counts what
+loading, caches) and stays in its process. How a module was is not known if a statement has loaded it on its way: there counts what
 the text of the cell sets, and what is made of the notebook's objects.
 
 Each such attribute is a member (``@place:patch:MODULE:PATH``). What was there before is kept in `ORIGINALS`: the
@@ -105,8 +105,12 @@ class Patches(Setting):
         self._stores |= scope.stores
         self._texts, self._set = scope.texts, None
         for owner in self._reached(scope):
-            if id(owner) not in self._base:
+            if id(owner) in self._base:
+                continue
+            if not scope.loaded:
                 self._check(owner, scope)
+            elif vars(owner).get("__name__" if is_a(owner, types.ModuleType) else "__module__") in scope.loaded:
+                self._note(owner)
 
     def look(self, scope: Scope) -> None:
         self._stores |= scope.stores
@@ -223,6 +227,8 @@ class Patches(Setting):
             return
         else:
             old = dict(zip(known[1], known[2]))
+            if is_a(owner, types.ModuleType) and old.get("__spec__") is not now.get("__spec__"):
+                self._reloaded(owner, old)
         for name in [*now, *(name for name in old if name not in now)]:
             before, value = old.get(name, MISSING), now.get(name, MISSING)
             if before is not value and isinstance(name, str) and name not in _NOISE:
@@ -231,13 +237,23 @@ class Patches(Setting):
                     key is not None
                     and key not in self._now
                     and key not in self._hooks
-                    and (id(owner) in self._named or self._is_patch(name, value, before, scope))
+                    and (id(owner) in self._named or self._is_patch(key[0], name, value, before, scope))
                 ):
                     ORIGINALS.save(*key, before if known is not None else self._kept(key, value))
                     self._now[key] = (owner, name)
         self._note(owner)
         for key in [key for key, (it, _) in self._now.items() if it is owner]:
             self._unless_back(key)
+
+    def _reloaded(self, module: Any, old: dict[str, Any]) -> None:
+        """A patch ends when its module has defined the name, or the class that has it, anew."""
+        now = vars(module)
+        for key in [key for key in self._now if key[0] == now.get("__name__")]:
+            name = key[1].partition(".")[0]
+            if name in now and now[name] is not old.get(name, MISSING) and name not in self._stores:
+                old[name] = now[name]
+                del self._now[key]
+                ORIGINALS.drop(*key)
 
     def _is_put_there(self, owner: Any, name: Any, value: Any) -> bool:
         """Whether the cell has set an attribute of a module or class that it loaded."""
@@ -281,9 +297,10 @@ class Patches(Setting):
             del self._now[key]
             ORIGINALS.drop(*key)
 
-    def _is_patch(self, name: str, value: Any, before: Any, scope: Scope) -> bool:
+    def _is_patch(self, home: str, name: str, value: Any, before: Any, scope: Scope) -> bool:
         if is_a(value, types.ModuleType) and (before is MISSING or is_a(before, types.ModuleType)):
-            return name in self._stores and before is not MISSING
+            # An import makes a module an attribute of its package.
+            return name in self._stores | scope.texts and (before is not MISSING or vars(value).get("__name__") != f"{home}.{name}")
         if name in self._stores or name in scope.texts or any(text.endswith("." + name) for text in scope.texts):
             return True
         # A file has so many names that some equal those of a library's notes about its process.

@@ -6,9 +6,10 @@ import multiprocessing.process
 import os
 import sys
 from contextlib import suppress
-from pathlib import Path
+from pathlib import Path, PosixPath
 from typing import Any
 
+from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.packages import environment
 from nbos_kernel.settings.places import Scope
 from nbos_kernel.settings.setting import Setting, Value
@@ -125,7 +126,7 @@ class SearchPath(Setting):
         project = environment.current()
         if project is not None:
             places[project.site] = _PROJECT
-        return [places.get(entry, entry) if isinstance(entry, str) else str(entry) for entry in sys.path]
+        return [places.get(entry, entry) if isinstance(entry, str) else _portable(entry) for entry in sys.path]
 
     def write(self, value: Any) -> None:
         start, project, path = self._start, environment.current(), []
@@ -141,9 +142,25 @@ class SearchPath(Setting):
         sys.path[:] = path
 
 
-def _set_arguments(value: list[str]) -> None:
-    sys.argv[:] = value
+def _portable(entry: Any) -> Any:
+    return entry if type(entry) is PosixPath else str(entry)
+
+
+_NO_ARGUMENTS: list[Any] = []
+
+
+def arguments() -> list[Any]:
+    """``sys.argv``, or a stand-in while that is no list. A text or a tuple travels as a patch, because any variable may have it too."""
+    return sys.argv if type(sys.argv) is list else _NO_ARGUMENTS
+
+
+def _set_arguments(value: list[Any]) -> None:
+    arguments()[:] = value
 
 
 def paths(shell: Any) -> list[Setting]:
-    return [Directory(shell), SearchPath(), Value("@argv", lambda: [*map(str, sys.argv)], _set_arguments)]
+    return [
+        Directory(shell),
+        SearchPath(),
+        Value("@argv", lambda: [it if type(it) in ATOMS else _portable(it) for it in arguments()], _set_arguments),
+    ]

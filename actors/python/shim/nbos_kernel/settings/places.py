@@ -42,6 +42,7 @@ class Scope:
     deep: bool = False  # there is time to look beyond what the cell can reach
     whole: bool = False  # as long as it takes: the state moves after this look
     far: set[str] = field(default_factory=set)  # these of the names stand only in files of the user
+    loaded: set[str] = field(default_factory=set)  # the last statement has only imported these modules
 
     def reaches(self, names: Iterable[str]) -> bool:
         return self.everything or not self.names.isdisjoint(names)

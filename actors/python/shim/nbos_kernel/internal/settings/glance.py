@@ -28,6 +28,8 @@ from nbos_kernel.settings.watches import PROPERTY, THIN, ask
 _OBSERVED = KNOWN - tables.APART - patches.SHELL
 # A subclass may check or pass on what is put in, which another process would not do.
 _TABLES: dict[type, str] = {dict: ITEM, collections.OrderedDict: ITEM, list: CONTENT, set: CONTENT}
+# A function keeps these beside its other attributes.
+_DEFAULTS = frozenset({"__defaults__", "__kwdefaults__"})
 # One statement has at most so many places noted.
 _MOST = 1000
 # The user's code is looked for among so many objects of an entry.
@@ -66,6 +68,8 @@ class Glance:
         if is_again:
             self._seen.clear()
         for code, namespace, _ in pieces:
+            if not _DEFAULTS.isdisjoint(code.co_names):
+                self._properties += filter(None, (_defaults(it, namespace) for it in statements.chains(code)))
             for it in (namespace.get(name, sys.modules.get(name)) for name in code.co_names):
                 if type(it) is FunctionType:
                     self._call(it, None, None)
@@ -246,6 +250,17 @@ def _configured(chain: statements.Chain, names: dict[str, Any]) -> Change | None
     if not issubclass(cls, ModuleType) or type(cls.__setattr__) is not FunctionType or statements.CALLED in rest:
         return None
     return None if (path := holders.path_of(it)) is None else Change(path, it, PROPERTY, rest, MISSING, None)
+
+
+def _defaults(chain: statements.Chain, names: dict[str, Any]) -> Change | None:
+    """The default arguments of a library's function, if the chain leads to them."""
+    it, rest = (names.get(chain.names[0]), chain.names[1:]) if chain.module is None else (sys.modules.get(chain.module), chain.names)
+    while is_a(it, ModuleType, type) and len(rest) > 1:
+        it, rest = vars(it).get(rest[0]), rest[1:]
+    if type(it) is not FunctionType or _DEFAULTS.isdisjoint(rest[:1]) or not _is_observed(sys.modules.get(it.__module__)):
+        return None
+    path = None if is_made_here(it) else holders.path_of(it)
+    return None if path is None else Change(path, it, PROPERTY, rest[:1], MISSING, None)
 
 
 def _only_passes_on(code: CodeType) -> bool:

@@ -95,6 +95,8 @@ class Observer:
 
     def statement(self, code: CodeType) -> None:
         """This statement of a cell is about to run."""
+        if self.code is not None and self._is_import and len(sys.modules) > self._modules:
+            self.widen(Scope(loaded=set(list(sys.modules)[self._modules :])), True)
         self._ended(has_shown=False)
         if self._is_judged and not self._has_run:
             self.evidence, self._is_judged = Evidence(), False
