@@ -50,3 +50,8 @@ def test_a_list_of_fonts_that_is_changed_in_place_moves() -> None:
     changed = "mpl.rcParams['font.sans-serif'].pop(0); mpl.rcParams['figure.figsize'][0] = 9.0"
     asking = "mpl.rcParams['font.sans-serif'][:2], mpl.rcParams['figure.figsize']"
     check_beside_plain([made, MOVE, asking, changed, MOVE, asking, CRASH, asking])
+
+
+def test_an_attribute_moves_with_a_logger_that_has_no_other_setting() -> None:
+    made = "import logging; logger = logging.getLogger('own'); logger.success = lambda: 7"
+    check_beside_plain([made, MOVE, "logger.success()", CRASH, "logger.success()"])

@@ -76,6 +76,8 @@ class Logging(Setting):
         if not named and len(logging.root.manager.loggerDict) == self._count:
             return
         self._count = len(logging.root.manager.loggerDict)
+        # A library gives its loggers their further attributes in every process.
+        stored_names = (scope.stores | {key for it in (self._now or [()])[0] for key, _ in it[-1]}) - _KNOWN
         for name, logger in _loggers():
             entry = _entry(logger)
             base = self._base.get(name)
@@ -87,7 +89,8 @@ class Logging(Setting):
                     *(_FRESH if not scope.names.isdisjoint(_SETS) else self._imported.get(name, entry))[:3],
                     *(_FRESH if not library and not scope.names.isdisjoint(_ATTACHES) else entry)[3:],
                 )
-            if entry != base or (type(logger) is not logging.Logger and is_made_here(type(logger))):
+            is_own = type(logger) is not logging.Logger and is_made_here(type(logger))
+            if entry != base or is_own or not stored_names.isdisjoint(vars(logger)):
                 entries.append(
                     (name, *entry[:3], entry[3] if entry[3] != base[3] else None, entry[4] if entry[4] != base[4] else None, *_own(logger))
                 )
