@@ -208,8 +208,10 @@ impl Stopping {
             None => true,
         };
         // A session that sleeps has no process to keep warm, and a hand-over would wake it.
-        let mut hosts = facts.members.others().filter(|_| !facts.process.rests());
-        hosts.find(|host| may_take(host) && facts.members.is_up(host) && !stopping.refused.contains(host))
+        let hosts = facts.members.others().filter(|_| !facts.process.rests());
+        let able = hosts.filter(|host| may_take(host) && facts.members.is_up(host) && !stopping.refused.contains(host));
+        // The host before this one in a rolling restart may still be loading the session, and cells would wait for that.
+        able.min_by_key(|host| facts.members.restart_rank(host))
     }
 
     /// No cell is at hand: another replica is to take over. If none does, a full pass saves what it would have.

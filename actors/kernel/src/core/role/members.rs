@@ -27,6 +27,8 @@ pub(in crate::core) struct Members {
     host: NodeName,
     membership: Membership,
     liveness: BTreeMap<NodeName, Liveness>,
+    /// Each peer's last incarnation, and the rank of its last restart among those that this replica has seen.
+    starts: BTreeMap<NodeName, (u64, u64)>,
 }
 
 impl Members {
@@ -36,6 +38,7 @@ impl Members {
             host,
             membership,
             liveness: BTreeMap::new(),
+            starts: BTreeMap::new(),
         }
     }
 
@@ -46,7 +49,22 @@ impl Members {
 
     /// The failure detector's view changed.
     pub(in crate::core) fn set_liveness(&mut self, liveness: BTreeMap<NodeName, Liveness>) {
+        self.starts.retain(|host, _| liveness.contains_key(host));
+        let last = self.starts.values().map(|(_, rank)| *rank).max().unwrap_or(0);
+        for (host, seen) in &liveness {
+            if let Liveness::Up { incarnation } = *seen {
+                let start = self.starts.entry(host.clone()).or_insert((incarnation, 0));
+                if start.0 != incarnation {
+                    *start = (incarnation, last + 1);
+                }
+            }
+        }
         self.liveness = liveness;
+    }
+
+    /// A host that was restarted later has a higher number.
+    pub(in crate::core) fn restart_rank(&self, host: &NodeName) -> u64 {
+        self.starts.get(host).map_or(0, |(_, rank)| *rank)
     }
 
     /// This replica.

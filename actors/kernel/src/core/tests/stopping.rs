@@ -136,3 +136,23 @@ fn a_node_does_not_wait_for_a_cell_that_cannot_be_committed() {
     kernel.wait(4);
     assert!(kernel.core.may_stop());
 }
+
+#[test]
+fn the_host_that_was_restarted_last_is_asked_last() {
+    let cases: [(&[[u64; 2]], &str); 4] = [
+        (&[], "h2"),
+        (&[[2, 1]], "h3"),
+        (&[[2, 1], [2, 2]], "h2"),
+        (&[[1, 2], [2, 2]], "h3"),
+    ];
+    for (views, successor) in cases {
+        let mut kernel = Solo::new();
+        kernel.has_run("a");
+        for incarnations in views {
+            let up = incarnations.map(|incarnation| Liveness::Up { incarnation });
+            kernel.step(Event::Peers([("h2".into(), up[0]), ("h3".into(), up[1])].into()));
+        }
+        kernel.node_stops();
+        assert_eq!(kernel.asked_to_take_over(), [successor], "{views:?}");
+    }
+}
