@@ -96,7 +96,8 @@ def first(page: Page, address: str, token: str) -> None:
     page.get_by_role("button").click()
     page.locator(".jp-LauncherCard[data-category=Notebook]").first.click()
     notebook = Notebook(page)
-    notebook.says("kept = 6 * 7; print(kept)", "42")
+    with page.expect_response(lambda answer: "/gaps" in answer.url and answer.ok):
+        notebook.says("kept = 6 * 7; print(kept)", "42")
     expect(notebook.run(PLOT).locator("img")).to_be_visible()
     handle = notebook.run(SLIDER).locator(".noUi-handle")
     handle.focus()

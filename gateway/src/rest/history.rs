@@ -55,8 +55,9 @@ pub(super) struct Forget {
     all: bool,
 }
 
+/// Other keys are ignored, because JupyterLab adds the time to each query.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 pub(super) struct At {
     /// The point or mark. The default is the present state.
     at: Option<String>,
