@@ -25,6 +25,7 @@ _VERBS = frozenset({"set", "register", "deregister", "unregister", "enable", "di
 _RULED = frozenset(name for it in libraries() for name in it.calls)
 # Python runs a file or a text through these functions, if not through an import.
 _RUNNERS = frozenset({"exec", "exec_module", "run_module", "run_path"})
+_CALLS = frozenset(it for name, it in dis.opmap.items() if name.startswith("CALL"))
 # A profiled call is slow, so the rest of a long one runs freely.
 _MOST_EVENTS = 20_000
 
@@ -47,8 +48,8 @@ def _runs_file(code: CodeType) -> bool:
 
 def _defines(code: CodeType) -> bool:
     """Whether the statement or file defines a function or a class, which a decorator or a base may register."""
-    has_definition = code.co_name == "<module>" and any(type(it) is CodeType and it.co_name[0] != "<" for it in code.co_consts)
-    return has_definition and any(dis.opname[it].startswith("CALL") for it in code.co_code[::2])
+    defined = [it for it in code.co_consts if type(it) is CodeType and it.co_name[0] != "<"] if code.co_name == "<module>" else []
+    return bool(defined) and not _CALLS.isdisjoint(code.co_code[::2])
 
 
 class Calls:

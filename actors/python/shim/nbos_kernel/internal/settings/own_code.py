@@ -49,7 +49,8 @@ def _held(it: Any) -> list[Any]:
         return holders.functions_of(it)
     if type(it) is FunctionType:
         return [*(it.__closure__ or ()), *(it.__defaults__ or ()), it.__kwdefaults__, *holders.functions_of(it)]
-    size = next((cls.__len__(it) for cls in _CONTAINERS if is_a(it, cls)), 0)
+    # The generator runs to its end, because Python drops an interrupt that comes while it closes one.
+    size = sum(cls.__len__(it) for cls in _CONTAINERS if is_a(it, cls))
     return gc.get_referents(it) if size <= _SHORT else []
 
 
