@@ -55,3 +55,13 @@ def test_a_list_of_fonts_that_is_changed_in_place_moves() -> None:
 def test_an_attribute_moves_with_a_logger_that_has_no_other_setting() -> None:
     made = "import logging; logger = logging.getLogger('own'); logger.success = lambda: 7"
     check_beside_plain([made, MOVE, "logger.success()", CRASH, "logger.success()"])
+
+
+@pytest.mark.parametrize("is_one_cell", [True, False])
+@pytest.mark.parametrize("leave", [MOVE, CRASH])
+def test_a_variable_keeps_the_table_that_a_patch_replaces(is_one_cell, leave) -> None:
+    kept, patched = "old = client.responses", "client.responses = {200: 'fine'}"
+    asking = "old[200], len(old), client.responses[200], len(client.responses), old is client.responses"
+    steps = [f"{kept}; {patched}"] if is_one_cell else [kept, leave, patched]
+    back = ["old[1] = 'a'", leave, asking, "client.responses = old", leave, asking]
+    check_beside_plain(["from http import client", *steps, leave, asking, *back])

@@ -194,10 +194,21 @@ class Aliases:
             self._tables[path] = table, table.copy()
 
     def changes(self) -> Iterator[Change]:
-        for path, (table, before) in self._tables.items():
-            if found := [change for change, _ in _differences(path, table, before)]:
+        for path, (table, before) in list(self._tables.items()):
+            if not _is_at(path, table):
+                # The notebook has put another table there, so its variable has the old one alone.
+                del self._tables[path]
+                self.new = [it for it in self.new if it != path]
+            elif found := [change for change, _ in _differences(path, table, before)]:
                 self._tables[path] = table, table.copy()
                 yield from found
+
+
+def _is_at(path: Path, table: Any) -> bool:
+    try:
+        return path[0] in sys.modules and holders.find(path) is table
+    except LookupError:
+        return False
 
 
 def _owner(frame: FrameType) -> tuple[Any, Path | None]:
