@@ -92,6 +92,39 @@ def test_settings_of_a_held_function_survive_a_crash(holder):
     check_beside_plain([file(source), "import utils as u", calling, CRASH, ASKING])
 
 
+HANDLER = "class Handler(html.parser.HTMLParser):\n  def handle_data(self, data): setup()"
+TARGET = "class Target:\n  def write(self, text): setup()"
+# Each has the user's code, the cell that gives it to a library, and the cell in which only the library calls it.
+CALLED_BY_LIBRARIES = {
+    "override": ("import html.parser\n" + HANDLER, "", "Handler().feed('a')"),
+    "object_inside": (TARGET, "handler = logging.StreamHandler(Target())", "handler.emit(logging.makeLogRecord({}))"),
+    "function_inside": ("import sched", "plan = sched.scheduler(); plan.enterabs(0, 0, setup);", "plan.run()"),
+}
+
+
+@pytest.mark.parametrize("home", ["file", pytest.param("cell", marks=pytest.mark.heavy)])
+@pytest.mark.parametrize("way", CALLED_BY_LIBRARIES)
+def test_settings_of_code_that_only_a_library_calls_survive_a_crash(way, home):
+    source, giving, calling = CALLED_BY_LIBRARIES[way]
+    source = IMPORTS + FUNCTION + source
+    defining = [source] if home == "cell" else [file(source), "from utils import *"]
+    check_beside_plain([*defining, giving or "pass", MOVE, calling, CRASH, ASKING])
+
+
+def test_code_that_only_a_library_calls_may_import_what_it_changes():
+    source = "def setup():\n  import wave, netrc, poplib\n  wave.WAVE_FORMAT_PCM = 7; netrc.more = float; poplib.POP3.encoding = 'a'\n"
+    asking = "import wave, netrc, poplib; wave.WAVE_FORMAT_PCM, netrc.more, poplib.POP3.encoding"
+    check_beside_plain([file(source + TARGET), "import utils", "print(file=utils.Target())", CRASH, asking])
+
+
+def test_a_method_that_has_not_run_sets_nothing():
+    with moving() as session:
+        for cell in (file(IMPORTS + FUNCTION + TARGET), "import utils; target = utils.Target()", "print(target)"):
+            session.run(cell)
+        assert [it for it in session.manifest.groups if it.startswith(("@place:patch:", "@place:table:", "@place:state:"))] == []
+        assert session.notices == []
+
+
 def test_a_patch_before_an_import_in_the_same_cell_is_kept():
     cell = "import wave, shutil\nwave.WAVE_FORMAT_PCM = 7\nshutil.register_archive_format('z', print)\nimport utils"
     asking = "print(wave.WAVE_FORMAT_PCM, wave.more, shutil.get_archive_formats())"

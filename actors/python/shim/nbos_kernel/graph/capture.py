@@ -28,6 +28,7 @@ from nbos_kernel.graph.work import KEY
 from nbos_kernel.internal.graph import touches, unnamed
 from nbos_kernel.internal.kinds.identities import IDENTITIES
 from nbos_kernel.internal.objects.plugins import PLUGINS
+from nbos_kernel.internal.settings.held_code import Held
 from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.kind import Kind
 from nbos_kernel.objects.pins import BOOK, is_absent
@@ -63,7 +64,7 @@ class Capture:
         self._before_reads: set[str] = set()
         # These names of the user's files and aliases lead to settings, but to no variable.
         self._beyond: set[str] = set()
-        session.libraries.tell(self._widen)
+        session.libraries.tell(self._widen, self._held_by)
         self._callbacks = unnamed.Callbacks(session.groups, session.namespace)
         self._of_callbacks: set[str] = set()
         # Set when something ran that no plan covers: the next capture looks at everything.
@@ -174,6 +175,10 @@ class Capture:
             self._beyond |= more.names
             plan.stores |= more.stores
             self._session.places.midway(Scope(more.names, plan.texts, plan.stores))
+
+    def _held_by(self, name: str) -> Held:
+        group = self._session.groups.by_member.get(name)
+        return Held() if group is None else Held(group.facts.classes.values(), group.facts.codes, group.members)
 
     # After a cell.
 

@@ -24,7 +24,7 @@ import cloudpickle as cloudpickle_package
 import nbos_kernel.extras  # noqa: F401 - its files say what is known of their kinds
 from nbos_kernel.compat import cloudpickle
 from nbos_kernel.graph.walk import Facts, Walker
-from nbos_kernel.internal.kinds import interned
+from nbos_kernel.internal.kinds import additions, interned
 from nbos_kernel.internal.kinds.identities import IDENTITIES, identity_of
 from nbos_kernel.internal.objects import exports, layouts, orders
 from nbos_kernel.internal.objects.heap import Heap
@@ -213,8 +213,9 @@ class StatePickler(cloudpickle_package.Pickler):
     def whole(self, obj: Any) -> Any:
         """As `ordinary`, with the rules for what the hooks of libraries leave out."""
         cls: Any = type(obj)
-        hooks = pickle_hooks.of(cls)
-        return self.ordinary(obj) if hooks is None else pickle_hooks.reduce(self, obj, hooks)
+        if (hooks := pickle_hooks.of(cls)) is not None:
+            return pickle_hooks.reduce(self, obj, hooks)
+        return additions.with_them(obj, self.ordinary(obj)) if additions.can_be_lost(cls) else self.ordinary(obj)
 
     def ordinary(self, obj: Any) -> Any:
         """What the pickle protocol says, asked here so that a refusal costs only this object."""

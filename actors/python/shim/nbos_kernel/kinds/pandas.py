@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import numpy
 import pandas
 
+from nbos_kernel.internal.kinds import additions
 from nbos_kernel.kinds import numpy_memory as arrays
 from nbos_kernel.objects.digests import Shown, hash_of
 from nbos_kernel.objects.kind import Found, Kind, Sharing, Type
@@ -108,8 +109,8 @@ class MultiIndex(Kind):
 
     def reduce(self, pickler: StatePickler, index: Any) -> Any:
         """The hook of pandas has only the names of the levels."""
-        reduced = pickler.whole(index)
-        return reduced if index.name is None or any(reduced[2:]) else (*reduced[:2], {"_name": index.name})
+        reduced = pickler.ordinary(index)
+        return additions.with_them(index, reduced if index.name is None or any(reduced[2:]) else (*reduced[:2], {"_name": index.name}))
 
 
 class CopiedIndex(Kind):

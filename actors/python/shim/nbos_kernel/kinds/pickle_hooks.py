@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 OWNS_NATIVE = "it owns something in compiled code, which only this process has"
 
-_HOOKS = ("__reduce_ex__", "__reduce__", "__getstate__", "__getnewargs__", "__getnewargs_ex__")
+HOOKS = ("__reduce_ex__", "__reduce__", "__getstate__", "__getnewargs__", "__getnewargs_ex__")
 _BARE = (copyreg.__newobj__, copyreg.__newobj_ex__, copyreg._reconstructor, instances.instance)  # type: ignore[attr-defined]
 # Attributes of these names can be computed again, and may be wrong in another process.
 _DERIVED = re.compile(r"cache|memo(?!ry)|hash|(?<![a-z])r?lock|mutex", re.IGNORECASE)
@@ -63,7 +63,7 @@ class Hooks(NamedTuple):
 @functools.lru_cache(maxsize=4096)
 def of(cls: type) -> Hooks | None:
     """None when none of the rules can apply to its instances."""
-    definers = [next((base for base in cls.__mro__ if name in vars(base)), object) for name in (*_HOOKS, "__del__")]
+    definers = [next((base for base in cls.__mro__ if name in vars(base)), object) for name in (*HOOKS, "__del__")]
     *pickles, frees = (library_of(base) is not None for base in definers)
     # The hook of a counter leaves out the attributes of its subclasses.
     pickles.append(issubclass(cls, Counter) and library_of(cls) is not None)
@@ -87,7 +87,7 @@ def applies(obj: Any) -> bool:
     hooks = of(cls)
     if hooks is None or hooks.pickles:
         return hooks is not None
-    has_own_hooks = any(name in vars(base) for base in cls.__mro__[:-1] for name in _HOOKS)
+    has_own_hooks = any(name in vars(base) for base in cls.__mro__[:-1] for name in HOOKS)
     return not has_own_hooks and any(_is_native(name, value, hooks) for name, value in instances.all_attributes(obj).items())
 
 

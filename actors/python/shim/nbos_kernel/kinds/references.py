@@ -7,6 +7,7 @@ import weakref
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
+from nbos_kernel.internal.kinds import additions
 from nbos_kernel.objects.kind import Found, Kind
 from nbos_kernel.stored import stored
 
@@ -67,10 +68,10 @@ class Mapping(Kind):
     exact = True
 
     def children(self, mapping: Any) -> Iterable[Any]:
-        return [part for item in list(mapping.items()) for part in item]
+        return [part for item in list(mapping.items()) for part in item] + list(additions.of(mapping).values())
 
     def reduce(self, pickler: StatePickler, mapping: Any) -> Any:
-        return empty, (type(mapping),), None, None, iter(list(mapping.items()))
+        return additions.with_them(mapping, (empty, (type(mapping),), None, None, iter(list(mapping.items()))))
 
     def digest(self, mapping: Any) -> Found:
         return f"{type(mapping).__name__} {len(mapping)}", [("<items>", frozenset(mapping.items()))]
@@ -81,10 +82,10 @@ class Set(Kind):
     exact = True
 
     def children(self, members: Any) -> Iterable[Any]:
-        return list(members)
+        return [*members, *additions.of(members).values()]
 
     def reduce(self, pickler: StatePickler, members: Any) -> Any:
-        return empty, (type(members),), list(members), None, None, add_all
+        return additions.with_them(members, (empty, (type(members),), list(members), None, None, add_all))
 
     def digest(self, members: Any) -> Found:
         return f"{type(members).__name__} {len(members)}", [("<elements>", frozenset(members))]

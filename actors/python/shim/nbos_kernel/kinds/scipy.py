@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy
 
+from nbos_kernel.internal.kinds import additions
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.kind import Found, Kind
 from nbos_kernel.stored import stored
@@ -24,7 +25,7 @@ class Tree(Kind):
             return reduced
         if getattr(reduced[2][1], "shape", None) != tree.data.shape:
             return reduced
-        return (*reduced[:2], (reduced[2][0], tree.data, *reduced[2][2:]), None, None, set_tree)
+        return additions.with_them(tree, (*reduced[:2], (reduced[2][0], tree.data, *reduced[2][2:]), None, None, set_tree))
 
     def digest(self, tree: Any) -> Found:
         """The nodes of the tree are memory with addresses in it."""

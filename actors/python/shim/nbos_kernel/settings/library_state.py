@@ -25,6 +25,7 @@ from typing import Any
 
 from nbos_kernel.internal.settings import verdicts
 from nbos_kernel.internal.settings.census import Change
+from nbos_kernel.internal.settings.held_code import Held
 from nbos_kernel.internal.settings.observer import Observer
 from nbos_kernel.internal.settings.verdicts import Verdict
 from nbos_kernel.objects.classify import ATOMS, is_a
@@ -114,8 +115,8 @@ class LibraryState(Setting):
     def listen(self) -> None:
         self._observer.listen(self._shell)
 
-    def tell(self, widen: Callable[[Scope, bool], None]) -> None:
-        self._observer.widen = widen
+    def tell(self, widen: Callable[[Scope, bool], None], held_by: Callable[[str], Held]) -> None:
+        self._observer.widen, self._observer.held_by = widen, held_by
 
     def before(self, scope: Scope) -> None:
         self._observer.arm(scope)

@@ -3,8 +3,8 @@
 ``np.mean = wrapper`` changes what every later cell computes, on whichever host. A module or class that a cell can
 reach is compared, value by value, with what it had before the cell; what differs is the notebook's doing if it is
 made of the notebook's objects or if the cell names the attribute. Everything else is the library's own (lazy
-loading, caches) and stays in its process. How a module was is not known if a statement has loaded it on its way: there counts what
-the text of the cell sets, and what is made of the notebook's objects.
+loading, caches) and stays in its process. A module that a statement loads on its way has no earlier state to compare with. Its
+patches are the attributes that the cell's text sets, and those that are made of the notebook's objects.
 
 Each such attribute is a member (``@place:patch:MODULE:PATH``). What was there before is kept in `ORIGINALS`: the
 notebook may hold it, call it and put it back.

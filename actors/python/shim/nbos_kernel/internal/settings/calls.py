@@ -69,6 +69,11 @@ class Calls:
             if not self._has_begun and (self._setters[piece.code] or _runs_file(piece.code) or _defines(piece.code)):
                 self.renew()
 
+    def may_come_to(self, pieces: Iterable[Piece]) -> None:
+        """A library may call this code. It stays unknown, so that `meet` gets it if it runs."""
+        if not self._has_begun and any(map(_setters, pieces)):
+            self.renew()
+
     def renew(self) -> None:
         if self._left <= 0:
             self._callers.clear()  # their returns were not seen

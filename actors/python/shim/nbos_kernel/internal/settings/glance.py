@@ -9,7 +9,7 @@ from __future__ import annotations
 import collections
 import itertools
 import sys
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from types import BuiltinFunctionType, CodeType, FrameType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
@@ -25,7 +25,7 @@ from nbos_kernel.settings.library import Library
 from nbos_kernel.settings.modules import is_made_here
 from nbos_kernel.settings.watches import PROPERTY, THIN, ask
 
-_OBSERVED = KNOWN - tables.APART - patches.SHELL
+OBSERVED = KNOWN - tables.APART - patches.SHELL
 # A subclass may check or pass on what is put in, which another process would not do.
 _TABLES: dict[type, str] = {dict: ITEM, collections.OrderedDict: ITEM, list: CONTENT, set: CONTENT}
 # A function keeps these beside its other attributes.
@@ -75,14 +75,14 @@ class Glance:
                     self._call(it, None, None)
                 elif type(it) is BuiltinFunctionType:
                     torch_options.meet(it.__name__)
-                elif type(it) not in ATOMS and _is_observed(it) and (path := holders.path_of(it)) is not None:
+                elif type(it) not in ATOMS and is_observed(it) and (path := holders.path_of(it)) is not None:
                     self._note(it, path, code, None)
 
     def enter(self, frame: FrameType) -> None:
         """The statement has come to this function."""
         code = frame.f_code
         self._note_user(_User(frame.f_globals["__name__"], code), *_owner(frame))
-        if _is_observed(sys.modules.get(frame.f_globals["__name__"])):
+        if is_observed(sys.modules.get(frame.f_globals["__name__"])):
             self._stores += [(it, frame.f_globals) for it in statements.chains(code) if it.use is statements.Use.SET]
 
     def receive(self, frame: FrameType) -> None:
@@ -102,20 +102,20 @@ class Glance:
                 if (
                     user is not None
                     and not user.only_receives
-                    and (_is_option(now) or (type(now) is type(before) and _is_entry(now)))
+                    and (is_option(now) or (type(now) is type(before) and is_entry(now)))
                     and _sets(user, name, is_table=False)
                 ):
                     yield Change(path, holder, ATTRIBUTE, name, before, now)
             elif content is not None:
-                for change, added in _differences(holders.below(path, ATTRIBUTE, name), now, content):
+                for change, added in differences(holders.below(path, ATTRIBUTE, name), now, content):
                     is_set = user is None or (added and _sets(user, name, is_table=True))
-                    is_entry = holders.is_key(change.key) and all(map(_is_entry, added))
+                    can_travel = holders.is_key(change.key) and all(map(is_entry, added))
                     if is_set and user is not None and _registers(change, added, is_code):
                         registrars.add(user)
                         yield change
-                    elif is_set and is_entry and (user is None or not user.only_receives):
+                    elif is_set and can_travel and (user is None or not user.only_receives):
                         yield change
-                    elif is_entry and not verdicts.is_named_as_own(name):
+                    elif can_travel and not verdicts.is_named_as_own(name):
                         beside.append((change, user))
         yield from (change for change, user in beside if user in registrars)
 
@@ -141,16 +141,16 @@ class Glance:
             elif is_a(value, type) and user is None and name[:4] == "set_" and type(vars(value).get("__init__")) is FunctionType:
                 self._call(vars(value)["__init__"], None, None)  # a setter that also serves a ``with`` is a class
             if is_a(value, ModuleType, type):
-                if _is_observed(value) and (own_path := holders.path_of(value)) is not None:
+                if is_observed(value) and (own_path := holders.path_of(value)) is not None:
                     self._note(value, own_path, code, user)
-            elif _is_table(value):
+            elif is_table(value):
                 self._noted.setdefault(
                     (id(holder), name, user), _Noted(path, holder, name, value, value.copy() if len(value) < tables.LARGEST else None, user)
                 )
             else:
                 if user is not None and not only_receives:
                     self._noted.setdefault((id(holder), name, user), _Noted(path, holder, name, value, None, user))
-                if value is not MISSING and type(value) not in ATOMS and type(value) is not FunctionType and _is_observed(value):
+                if value is not MISSING and type(value) not in ATOMS and type(value) is not FunctionType and is_observed(value):
                     self._note(value, holders.path_of(value) or holders.below(path, ATTRIBUTE, name), code, user)
 
     def _call(self, function: FunctionType, owner: Any, path: Path | None) -> None:
@@ -158,63 +158,16 @@ class Glance:
         self._note_user(_User(function.__globals__.get("__name__", ""), function.__code__), owner, path)
 
     def _note_user(self, user: _User, owner: Any, path: Path | None) -> None:
-        if (module := sys.modules.get(user.module)) is not None and _is_observed(module):
+        if (module := sys.modules.get(user.module)) is not None and is_observed(module):
             self._note(module, (user.module, ()), user.code, user)
             if owner is not None and path is not None:
                 self._note(owner, path, user.code, user)
 
 
-class Aliases:
-    """The tables that variables have got from known libraries. A write through the variable has to reach the library in every process."""
-
-    def __init__(self) -> None:
-        # The paths that the session has yet to share.
-        self.new: list[Path] = []
-        self._tables: dict[Path, tuple[Any, Any]] = {}
-
-    def find(self, code: CodeType, namespace: dict[str, Any], apart: Container[int]) -> None:
-        """Notes the tables that this statement has named and bound. A cache differs in each process, so its variable keeps a copy."""
-        bound = {id(it) for it in map(namespace.get, code.co_names) if _is_table(it) and id(it) not in apart}
-        work: list[Any] = [namespace.get(name, sys.modules.get(name)) for name in code.co_names] if bound else []
-        for module in itertools.islice(work, _MOST):
-            for name in code.co_names if type(module) is ModuleType and _is_observed(module) else ():
-                work.append(it := vars(module).get(name))
-                if (
-                    id(it) in bound
-                    and not verdicts.is_named_as_own(name)
-                    and _is_flat(it)
-                    and not holders.is_patched(module, ATTRIBUTE, name)
-                ):
-                    bound.remove(id(it))
-                    self.new.append((module.__name__, ((ATTRIBUTE, name),)))
-                    self.watch(self.new[-1], it)
-
-    def watch(self, path: Path, table: Any) -> None:
-        if path[0].partition(".")[0] in _OBSERVED and _is_table(table) and self._tables.get(path, (None,))[0] is not table:
-            self._tables[path] = table, table.copy()
-
-    def changes(self) -> Iterator[Change]:
-        for path, (table, before) in list(self._tables.items()):
-            if not _is_at(path, table):
-                # The notebook has put another table there, so its variable has the old one alone.
-                del self._tables[path]
-                self.new = [it for it in self.new if it != path]
-            elif found := [change for change, _ in _differences(path, table, before)]:
-                self._tables[path] = table, table.copy()
-                yield from found
-
-
-def _is_at(path: Path, table: Any) -> bool:
-    try:
-        return path[0] in sys.modules and holders.find(path) is table
-    except LookupError:
-        return False
-
-
 def _owner(frame: FrameType) -> tuple[Any, Path | None]:
     """The object or class whose method runs, and its path."""
     owner = next((frame.f_locals.get(it) for it in frame.f_code.co_varnames[:1] if it in ("self", "cls")), None)
-    return owner, holders.path_of(owner) if _is_observed(owner) else None
+    return owner, holders.path_of(owner) if is_observed(owner) else None
 
 
 def _registers(change: Change, added: list[Any], is_code: Callable[[Any], bool]) -> bool:
@@ -224,24 +177,17 @@ def _registers(change: Change, added: list[Any], is_code: Callable[[Any], bool])
     return any(map(is_code, verdicts.inside((change.key, *added), lambda it: type(it) is dict and "__builtins__" in it, _MOST_IN_ENTRY)))
 
 
-def _is_table(it: Any) -> bool:
+def is_table(it: Any) -> bool:
     """A dictionary whose class only adds methods is one, too."""
     if (cls := type(it)) in _TABLES:
         return True
     return cls.__bases__ == (dict,) and not holders.attributes(it) and vars(cls).keys() & vars(dict).keys() <= {"__doc__"}
 
 
-def _is_flat(table: Any) -> bool:
-    """Whether a copy of the table shows each change of it. Handlers, which only have methods or are called, count as code."""
-    items = table.values() if is_a(table, dict) else table
-    is_code = (holders.is_fixed(it) or callable(it) or (_is_entry(it) and not _is_option(it)) for it in items)
-    return len(table) < tables.LARGEST and all(is_code)
-
-
-def _is_observed(it: Any) -> bool:
+def is_observed(it: Any) -> bool:
     cls = it if is_a(it, type) else type(it)
     home = holders.attributes(it).get("__name__") if is_a(it, ModuleType) else type.__getattribute__(cls, "__module__")
-    return type(home) is str and home.partition(".")[0] in _OBSERVED
+    return type(home) is str and home.partition(".")[0] in OBSERVED
 
 
 def _is_property(holder: Any, name: str, code: CodeType) -> bool:
@@ -252,11 +198,17 @@ def _is_property(holder: Any, name: str, code: CodeType) -> bool:
     return any(it.use is statements.Use.SET and it.names[-1] == name for it in statements.chains(code))
 
 
+def _follow(chain: statements.Chain, names: dict[str, Any], enters: Callable[[Any], bool]) -> tuple[Any, tuple[str, ...]]:
+    """The object at which the walk along a chain stops, and the names behind it."""
+    it, rest = (names.get(chain.names[0]), chain.names[1:]) if chain.module is None else (sys.modules.get(chain.module), chain.names)
+    while enters(it) and len(rest) > 1:
+        it, rest = vars(it).get(rest[0]), rest[1:]
+    return it, rest
+
+
 def _configured(chain: statements.Chain, names: dict[str, Any]) -> Change | None:
     """The option that an assignment gives to a module whose class keeps the values, such as a ``config`` of torch."""
-    it, rest = (names.get(chain.names[0]), chain.names[1:]) if chain.module is None else (sys.modules.get(chain.module), chain.names)
-    while type(it) is ModuleType and len(rest) > 1:
-        it, rest = vars(it).get(rest[0]), rest[1:]
+    it, rest = _follow(chain, names, lambda it: type(it) is ModuleType)
     cls: Any = type(it)
     if not issubclass(cls, ModuleType) or type(cls.__setattr__) is not FunctionType or statements.CALLED in rest:
         return None
@@ -265,10 +217,8 @@ def _configured(chain: statements.Chain, names: dict[str, Any]) -> Change | None
 
 def _defaults(chain: statements.Chain, names: dict[str, Any]) -> Change | None:
     """The default arguments of a library's function, if the chain leads to them."""
-    it, rest = (names.get(chain.names[0]), chain.names[1:]) if chain.module is None else (sys.modules.get(chain.module), chain.names)
-    while is_a(it, ModuleType, type) and len(rest) > 1:
-        it, rest = vars(it).get(rest[0]), rest[1:]
-    if type(it) is not FunctionType or _DEFAULTS.isdisjoint(rest[:1]) or not _is_observed(sys.modules.get(it.__module__)):
+    it, rest = _follow(chain, names, lambda it: is_a(it, ModuleType, type))
+    if type(it) is not FunctionType or _DEFAULTS.isdisjoint(rest[:1]) or not is_observed(sys.modules.get(it.__module__)):
         return None
     path = None if is_made_here(it) else holders.path_of(it)
     return None if path is None else Change(path, it, PROPERTY, rest[:1], MISSING, None)
@@ -278,7 +228,7 @@ def _only_passes_on(code: CodeType) -> bool:
     return len(code.co_names) < THIN and statements.returns_nothing(code)
 
 
-def _differences(path: Path, table: Any, before: Any) -> Iterator[tuple[Change, list[Any]]]:
+def differences(path: Path, table: Any, before: Any) -> Iterator[tuple[Change, list[Any]]]:
     """Each change has the objects that it has added."""
     if _TABLES.get(type(table)) == CONTENT:
         old, now = set(map(id, before)), tuple(table)
@@ -297,16 +247,16 @@ def _sets(user: _User, name: str, *, is_table: bool) -> bool:
     return (code.co_name in found.takers or is_for_effect) and not verdicts.is_named_as_own(name)
 
 
-def _is_option(value: Any) -> bool:
+def is_option(value: Any) -> bool:
     if type(value) in (tuple, set):
-        return all(map(_is_option, value))
+        return all(map(is_option, value))
     is_builtin = type(value) is BuiltinFunctionType and is_a(value.__self__, ModuleType)
     return is_builtin or holders.is_plain(value) or is_made_here(value) or is_made_here(type(value))
 
 
-def _is_entry(value: Any) -> bool:
+def is_entry(value: Any) -> bool:
     """A registry may also hold records, such as that of a font, and objects that only have methods. A bare marker is no such thing."""
     own = holders.attributes(value)
-    if _is_option(value) or callable(value) or type(own) is not dict:
-        return _is_option(value)
+    if is_option(value) or callable(value) or type(own) is not dict:
+        return is_option(value)
     return holders.is_plain(own) and (bool(own) or any(name[:1] != "_" for name in vars(type(value))))

@@ -16,9 +16,11 @@ from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any
 
 from nbos_kernel.compat import stdlib
+from nbos_kernel.internal.settings.aliases import Aliases
 from nbos_kernel.internal.settings.calls import Calls
 from nbos_kernel.internal.settings.census import Census, Change
-from nbos_kernel.internal.settings.glance import Aliases, Glance
+from nbos_kernel.internal.settings.glance import Glance
+from nbos_kernel.internal.settings.held_code import Held, HeldCode
 from nbos_kernel.internal.settings.own_code import OwnCode, Piece, copy_of
 from nbos_kernel.internal.settings.verdicts import Evidence
 from nbos_kernel.objects.classify import ATOMS, is_a
@@ -56,6 +58,8 @@ class Observer:
         self._own = OwnCode(namespace)
         # The other settings hear of further code, and of libraries that were imported in the middle of a statement.
         self.widen: Callable[[Scope, bool], None] = lambda *_: None
+        self.held_by: Callable[[str], Held] = lambda _: Held()
+        self._held: HeldCode | None = None
         self._glance = Glance()
         self._calls: Calls | None = None
         self._is_import = False
@@ -125,7 +129,11 @@ class Observer:
             return
         self._glance.add(pieces)
         self._calls.expect(pieces)
-        self.widen(self._own.scope(pieces), False)
+        self._held = self._held or HeldCode(self._namespace, self.held_by)
+        held = self._held.add(pieces, self._own.classes.values())
+        self._calls.may_come_to(held)
+        self.widen(self._own.scope(pieces + held), False)
+        self._users(held)
         pieces = self._users(pieces)
         if self.used:
             self.settle()
@@ -177,6 +185,8 @@ class Observer:
     def look(self, scope: Scope, check: Callable[[], None], *, has_shown: bool) -> list[Change]:
         """The changes since the last look. The idle kernel finds those of a cell that names no library."""
         self._ended(has_shown=has_shown)
+        held, self._held = self._held, None
+        self._keep(() if held is None else held.changes())
         self._keep(self.aliases.changes())
         self._is_armed, self._modules = False, len(sys.modules)
         if not self.used and not self._found:
@@ -199,7 +209,7 @@ class Observer:
         """A change from another process is about to be applied, whose effects on libraries are not the notebook's."""
         if self._has_run:
             self._collect()
-        self.code, self._watches, self._has_loaded, self._is_new = None, [], True, True
+        self.code, self._held, self._watches, self._has_loaded, self._is_new = None, None, [], True, True
 
     def settle(self, check: Callable[[], None] = lambda: None) -> None:
         """Takes the effects of imports and loads as given."""
@@ -269,6 +279,7 @@ class Observer:
             self._follow(self.code)
             pieces = [it for it in self._own.pieces.values() if id(it.space) == self._importer]
             self._glance.add(pieces, is_again=True)
+            pieces += () if self._held is None else self._held.again(self._importer)
             self.widen(self._own.scope(pieces), True)
         self._importing = None
         if name not in sys.modules:

@@ -67,6 +67,8 @@ class OwnCode:
         self._homes = {"__main__": True}
         self._taken: set[int] = set()
         self.pieces: dict[CodeType, Piece] = {}
+        # The pieces lead to these classes of the user, or to their instances.
+        self.classes: dict[int, type] = {}
 
     def is_own(self, space: dict[str, Any]) -> bool:
         return space is self._namespace or TRACKED.of_globals(space) is not None or self.is_home(space.get("__name__"))
@@ -81,7 +83,10 @@ class OwnCode:
             for text in [it for it in code.co_consts if type(it) is str]:
                 with suppress(SyntaxError, ValueError):
                     codes.append(compile(text, "<nbos>", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT, dont_inherit=True))
-        return self._search([Piece(part, space) for it in codes for part in statements.parts(it)])
+        return self.extend([Piece(it, space) for it in codes])
+
+    def extend(self, roots: list[Piece]) -> list[Piece]:
+        return self._search([it._replace(code=part) for it in roots[:_MOST] for part in statements.parts(it.code)])
 
     def again(self, statement: CodeType) -> None:
         """Adds the pieces behind the names that the statement has bound meanwhile. A file also names the functions that it only defines."""
@@ -120,6 +125,7 @@ class OwnCode:
             elif (is_own := self._has_made(cls)) or is_a(value, *_CONTAINERS):
                 if is_own and (id(cls), cls is value) not in classes:
                     classes.add((id(cls), cls is value))
+                    self.classes[id(cls)] = cls
                     work += self._members(cls, (*names, *self._special(cls, is_new=cls is value)))
                 if cls is not value and len(self._taken) < _MOST:
                     held = {id(it): it for it in _held(value) if gc.is_tracked(it) and it is not cls and id(it) not in self._taken}

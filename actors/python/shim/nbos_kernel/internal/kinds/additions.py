@@ -1,0 +1,54 @@
+"""Attributes that the user has added to an object of a known library, whose pickle hook passes only the library's own."""
+
+from __future__ import annotations
+
+import copyreg
+import enum
+import functools
+from collections.abc import Container
+from typing import Any
+
+from nbos_kernel.kinds import instances, pickle_hooks
+from nbos_kernel.objects import rebuild
+from nbos_kernel.objects.bytecode import code_stores
+from nbos_kernel.objects.classify import defines, is_notebook_class
+from nbos_kernel.settings import holders, statements
+
+# Code with one of these names can set an attribute, or leave it out of a pickle, by a text.
+_BY_TEXT = frozenset({"setattr", "__setattr__", "__dict__", "vars", "__getstate__"})
+
+
+def of(obj: Any, but: Container[str] = ()) -> dict[str, Any]:
+    """The public attributes that no code of its class sets."""
+    cls: Any = type(obj)
+    public = [it for it in (instances.attributes_of(obj) or {}).items() if type(it[0]) is str and it[0][:1] != "_"]
+    return {name: value for name, value in public if name not in but and name not in _names(cls)}
+
+
+def with_them(obj: Any, reduced: Any) -> Any:
+    """The reduce value, with the additions that its state lacks."""
+    if type(reduced) is not tuple or reduced[0] is rebuild.pinned or not instances.attributes_of(obj):
+        return reduced
+    make, arguments, state, items, pairs, fill = (*reduced, None, None, None, None)[:6]
+    given = [it for it in (state if type(state) is tuple else (state,)) if type(it) is dict]
+    added = of(obj, set[str]().union(*given))
+    return (make, arguments, (fill, state, added), items, pairs, pickle_hooks.set_whole) if added else reduced
+
+
+@functools.lru_cache(maxsize=4096)
+def can_be_lost(cls: Any) -> bool:
+    """Each process has its own members of an enumeration, so loading must not write into them."""
+    has_hooks = cls in copyreg.dispatch_table or any(name in vars(it) for it in cls.__mro__[:-1] for name in pickle_hooks.HOOKS)
+    return has_hooks and bool(cls.__dictoffset__) and not issubclass(cls, enum.Enum) and not is_notebook_class(cls)
+
+
+@functools.lru_cache(maxsize=1024)
+def _names(cls: type) -> frozenset[str]:
+    """The attributes that its methods and descriptors can set, also by a name in a text."""
+    members = [it for base in cls.__mro__ for it in vars(base).items()]
+    found = {name for name, it in members if defines(type(it), "__get__") and not callable(it)}
+    for code in [function.__code__ for _, it in members for function in holders.functions_of(it)]:
+        code_stores(code, found)
+        if not _BY_TEXT.isdisjoint(code.co_names):
+            found.update(it for it in statements.constants(code) if type(it) is str)
+    return frozenset(found)

@@ -1,0 +1,68 @@
+"""Observes the user's code that only a library calls, such as a model's ``forward`` or a step of a pipeline.
+
+Such code may not run at all. So the places that it names are only compared, once for each cell, and its calls of compiled code pin nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from types import CodeType, FunctionType, ModuleType
+from typing import Any, NamedTuple
+
+from nbos_kernel.internal.settings.census import Change
+from nbos_kernel.internal.settings.glance import Glance
+from nbos_kernel.internal.settings.own_code import OwnCode, Piece, copy_of
+from nbos_kernel.objects.classify import ATOMS, is_a
+from nbos_kernel.settings import holders, modules
+
+
+class Held(NamedTuple):
+    """The last capture has found these in a variable's group."""
+
+    classes: Iterable[type] = ()
+    codes: Iterable[CodeType] = ()
+    members: Iterable[str] = ()
+
+
+class HeldCode:
+    def __init__(self, namespace: dict[str, Any], held_by: Callable[[str], Held]) -> None:
+        self._namespace, self._held_by = namespace, held_by
+        self._own, self._glance = OwnCode(namespace), Glance()
+        self._names: set[str] = set()
+        self._classes: set[int] = set()
+
+    def add(self, pieces: list[Piece], classes: Iterable[type]) -> list[Piece]:
+        """The new pieces in these classes, and in the variables that this code names."""
+        names = {name for it in pieces if it.space is self._namespace for name in it.code.co_names} - self._names
+        self._names |= names
+        roots = list(self._methods(classes))
+        for name in sorted(names):
+            if type(value := self._namespace.get(name)) not in ATOMS and not is_a(value, ModuleType, FunctionType, type):
+                held = self._held_by(name)
+                roots += self._methods(held.classes)
+                roots += [Piece(copy_of(it), self._namespace) for it in dict.fromkeys(held.codes)]
+                # A variable that holds a function of a module is in that module's group.
+                for member in [it for it in held.members if it.startswith(modules.PREFIX)]:
+                    roots += self._functions(modules.TRACKED.by_id.get(member.removeprefix(modules.PREFIX)))
+        found = self._own.extend(roots)
+        self._glance.add(found)
+        return found
+
+    def again(self, importer: int) -> list[Piece]:
+        """The pieces whose globals have this identity. One of them has imported a library, and leads to further places now."""
+        found = [it for it in self._own.pieces.values() if id(it.space) == importer]
+        self._glance.add(found, is_again=True)
+        return found
+
+    def changes(self) -> Iterator[Change]:
+        return self._glance.changes(self._own.is_code)
+
+    def _methods(self, classes: Iterable[type]) -> Iterator[Piece]:
+        for base in [base for cls in classes for base in cls.__mro__]:
+            if id(base) not in self._classes and self._own.is_code(base):
+                self._classes.add(id(base))
+                yield from self._functions(base)
+
+    def _functions(self, owner: Any) -> list[Piece]:
+        found = [it for member in list(holders.attributes(owner).values()) for it in holders.functions_of(member)]
+        return [Piece(it.__code__, it.__globals__) for it in found if self._own.is_code(it)]
