@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nbos::client::{Access, Execute, UsageQuery, UserRole};
-use nbos_integration::{Fleet, Kernel, LONG, assert_distinct_hosts, eventually, holds, stays};
+use nbos_integration::{Fleet, Kernel, LONG, assert_distinct_hosts, eventually, holds, stays, whole};
 use nix::sys::signal::Signal;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -387,6 +387,8 @@ async fn heavy_a_node_of_another_cluster_is_refused() {
             .contains(&format!("NB0227: node `h2` belongs to cluster {id}"))
     })
     .await;
+    // The mesh of a starting node answers before its gateway listens.
+    whole(&fleet.client_of("h1"), 1).await;
     assert_eq!(fleet.client_of("h1").members().await.expect("members").members.len(), 1);
 }
 
