@@ -5,6 +5,9 @@ Such code may not run at all. So the places that it names are only compared, onc
 
 from __future__ import annotations
 
+import dis
+import functools
+import sys
 from collections.abc import Callable, Iterable, Iterator
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
@@ -14,6 +17,9 @@ from nbos_kernel.internal.settings.glance import Glance
 from nbos_kernel.internal.settings.own_code import OwnCode, Piece, copy_of
 from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.settings import holders, modules
+
+_EFFECTS = frozenset(dis.opmap[it] for it in ("POP_TOP", "STORE_ATTR", "DELETE_ATTR", "STORE_SUBSCR", "DELETE_SUBSCR"))
+_GLOBAL, _IMPORT = dis.opmap["LOAD_GLOBAL"], dis.opmap["IMPORT_NAME"]
 
 
 class Held(NamedTuple):
@@ -44,7 +50,7 @@ class HeldCode:
                 # A variable that holds a function of a module is in that module's group.
                 for member in [it for it in held.members if it.startswith(modules.PREFIX)]:
                     roots += self._functions(modules.TRACKED.by_id.get(member.removeprefix(modules.PREFIX)))
-        found = self._own.extend(roots)
+        found = self._own.extend([it for it in roots if _has_effect(it)])
         self._glance.add(found)
         return found
 
@@ -66,3 +72,25 @@ class HeldCode:
     def _functions(self, owner: Any) -> list[Piece]:
         found = [it for member in list(holders.attributes(owner).values()) for it in holders.functions_of(member)]
         return [Piece(it.__code__, it.__globals__) for it in found if self._own.is_code(it)]
+
+
+def _has_effect(piece: Piece) -> bool:
+    """Most methods only compute. A constructor was observed when a cell named its class."""
+    code = piece.code
+    if code.co_name == "__init__":
+        return False
+    return code.co_name == "<lambda>" or _IMPORT in code.co_code[::2] or not piece.space.keys().isdisjoint(_beside_effects(code))
+
+
+@functools.lru_cache(maxsize=4096)
+def _beside_effects(code: CodeType) -> frozenset[str]:
+    """The globals in the lines that drop a result or write into an object. `dis` would take a millisecond for each method."""
+    raw, high, lines, names = code.co_code, 0, set(), []
+    for start, end, line in code.co_lines():
+        for operation, low in zip(raw[start:end:2], raw[start + 1 : end : 2]):
+            if operation in _EFFECTS:
+                lines.add(line)
+            elif operation == _GLOBAL:
+                names.append((line, code.co_names[(high | low) >> (sys.version_info >= (3, 11))]))
+            high = (high | low) << 8 if operation == dis.EXTENDED_ARG else 0
+    return frozenset(name for line, name in names if line in lines)
