@@ -38,3 +38,8 @@ def test_they_are_added_changed_shared_and_deleted(modules, objects):
 def test_the_own_state_stays_beside_them():
     made = "import random; from collections import Counter; r, c = random.Random(1), Counter('aab'); r.random(); r.of, c.of = c, r"
     check_beside_plain([made, CRASH, "r.random(), c, r.of.of is r"])
+
+
+def test_loading_does_not_write_into_a_logger():
+    made = "import logging; log = logging.getLogger('a.b')"
+    check_beside_plain([made, CRASH, "log.manager is logging.root.manager, log.getChild('c') is logging.getLogger('a.b.c')"])

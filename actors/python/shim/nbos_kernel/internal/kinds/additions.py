@@ -11,7 +11,8 @@ from typing import Any
 from nbos_kernel.kinds import instances, pickle_hooks
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.bytecode import code_stores
-from nbos_kernel.objects.classify import defines, is_notebook_class
+from nbos_kernel.objects.classify import defines, is_a, is_notebook_class
+from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.settings import holders, statements
 
 # Code with one of these names can set an attribute, or leave it out of a pickle, by a text.
@@ -32,14 +33,26 @@ def with_them(obj: Any, reduced: Any) -> Any:
     make, arguments, state, items, pairs, fill = (*reduced, None, None, None, None)[:6]
     given = [it for it in (state if type(state) is tuple else (state,)) if type(it) is dict]
     added = of(obj, set[str]().union(*given))
-    return (make, arguments, (fill, state, added), items, pairs, pickle_hooks.set_whole) if added else reduced
+    if not added or (state is None and _only_finds(obj, make, arguments)):
+        return reduced
+    return make, arguments, (fill, state, added), items, pairs, pickle_hooks.set_whole
+
+
+def _only_finds(obj: Any, make: Any, arguments: Any) -> bool:
+    """A function such as `getLogger` returns the process's own object, and loading must not write into that."""
+    try:
+        # The function could use up arguments that can change.
+        return not is_a(make, type) and holders.is_fixed(arguments) and make(*arguments) is obj
+    except Exception:  # noqa: BLE001 - code of the library
+        return False
 
 
 @functools.lru_cache(maxsize=4096)
 def can_be_lost(cls: Any) -> bool:
     """Each process has its own members of an enumeration, so loading must not write into them."""
     has_hooks = cls in copyreg.dispatch_table or any(name in vars(it) for it in cls.__mro__[:-1] for name in pickle_hooks.HOOKS)
-    return has_hooks and bool(cls.__dictoffset__) and not issubclass(cls, enum.Enum) and not is_notebook_class(cls)
+    is_known = library_of(cls) is None and not is_notebook_class(cls)
+    return has_hooks and is_known and bool(cls.__dictoffset__) and not issubclass(cls, enum.Enum)
 
 
 @functools.lru_cache(maxsize=1024)
