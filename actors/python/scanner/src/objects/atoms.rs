@@ -83,6 +83,16 @@ impl Atoms {
         }
     }
 
+    /// The sort of an object that [`Self::sign`] has signed.
+    #[inline(always)]
+    pub(super) fn sort(&self, it: Object) -> Sort {
+        match Some(it.class()) {
+            class if class == self.text => Sort::Str,
+            class if class == self.integer => Sort::Int,
+            _ => Sort::Float,
+        }
+    }
+
     fn resize(&mut self, size: usize) -> Result {
         if self.texts.len() < size {
             self.texts.try_reserve_exact(size - self.texts.len())?;

@@ -10,8 +10,8 @@ use std::ops::Range;
 use super::memory::{Map, Push, mix};
 use super::numbers::join;
 use super::reader::{Layout, Sort};
-use super::scan::{Form, RANKS, Scan};
-use super::sys::{Object, Owned};
+use super::scan::{Form, RANKS, SOON, Scan};
+use super::sys::{Object, Owned, prefetch};
 use super::{Result, Stop, arrays};
 
 /// The places in the memo: a piece's container, `object.__setattr__`, `tuple.__new__`, the makers of arrays and sets, the list
@@ -30,6 +30,9 @@ pub(super) const NODES: u32 = 1 << 16;
 /// A section remembers so many texts, and more only if one in [`RARE`] has come again. A table of unique texts costs more than they do.
 const TRIAL: usize = 4096;
 const RARE: usize = 64;
+
+/// The characters of a text begin about so many bytes after its address.
+const TEXT_HEAD: usize = 48;
 
 const FILL: u8 = RANKS;
 
@@ -72,7 +75,7 @@ mod op {
 /// The encoder signs what it writes. The shim remembers a unit by the scan's signature, so both must agree.
 pub(super) struct Encoder<'a> {
     scan: &'a mut Scan,
-    sections: [Section; FILL_TABLES as usize + 1],
+    sections: Sections,
     stage: usize,
     signature: u64,
     outside: Owned,
@@ -81,8 +84,11 @@ pub(super) struct Encoder<'a> {
     ids: Map<i64>,
 }
 
+/// The scan keeps them from unit to unit, because their growth takes a tenth of the encoder's time.
+pub(super) type Sections = [Section; FILL_TABLES as usize + 1];
+
 #[derive(Default)]
-struct Section {
+pub(super) struct Section {
     bytes: Bytes,
     /// By signature, where each text first ends, and its place in the memo once it has come again.
     texts: Map<(u32, Option<NonZeroU32>)>,
@@ -96,8 +102,11 @@ impl<'a> Encoder<'a> {
     pub(super) fn new(scan: &'a mut Scan) -> Result<Self> {
         scan.is_closed = true;
         Ok(Self {
+            sections: scan
+                .sections
+                .take()
+                .unwrap_or_else(|| std::array::from_fn(|_| Section::default())),
             scan,
-            sections: std::array::from_fn(|_| Section::default()),
             stage: FILL.into(),
             signature: 0,
             outside: Owned::list([])?,
@@ -109,6 +118,7 @@ impl<'a> Encoder<'a> {
     pub(super) fn block(mut self, index: usize) -> Result<Owned> {
         let mut sum = 0_u64;
         for place in 0..self.scan.blocks.get(index).ok_or(Stop::Refused)?.nodes.len() {
+            self.scan.prefetch_nodes(|ahead| Some(join(index, place + ahead)));
             if let Some(node) = &self.scan.blocks[index].nodes[place] {
                 let rank = self.scan.blocks[index].rank(place);
                 self.node(node.get(), join(index, place), rank)?;
@@ -259,14 +269,25 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    #[inline(never)]
+    #[inline(always)]
     fn items(&mut self, before: &[u8], items: Range<usize>, after: &[u8]) -> Result {
         self.out().put(before)?;
+        self.bare_items(items)?;
+        self.out().put(after)
+    }
+
+    #[inline(never)]
+    fn bare_items(&mut self, items: Range<usize>) -> Result {
         for at in items {
             let it = self.scan.reader.read[at];
+            // The items of a sorted column lie all over the memory.
+            if let Some(later) = self.scan.reader.read.get(at + 2 * SOON) {
+                prefetch(later.address());
+                prefetch(later.address() + TEXT_HEAD);
+            }
             if let Some((signature, _)) = self.scan.reader.atoms.sign(it) {
                 self.signature = mix(self.signature, signature);
-                let sort = self.scan.reader.layout(it)?.sort;
+                let sort = self.scan.reader.atoms.sort(it);
                 self.sections[self.stage].atom(it, sort, signature)?;
                 continue;
             }
@@ -281,7 +302,7 @@ impl<'a> Encoder<'a> {
                 Form::Value | Form::Outside => self.foreign(it, item.form),
             }?;
         }
-        self.out().put(after)
+        Ok(())
     }
 
     fn foreign(&mut self, it: Object, form: Form) -> Result {
@@ -310,7 +331,11 @@ impl<'a> Encoder<'a> {
         let mut unit = Bytes::default();
         for (stage, section) in (0..).zip(&mut self.sections) {
             section.write(stage, &mut unit)?;
+            section.bytes.0.clear();
+            section.texts.clear();
+            section.repeated.clear();
         }
+        self.scan.sections = Some(self.sections);
         Owned::list([Owned::bytes(&unit.0), Ok(self.outside), Ok(self.values)])
     }
 }
@@ -346,7 +371,7 @@ impl Section {
         }
         unit.put(&[stage, 0, 0, 0, 0])?;
         let (start, mut written) = (unit.0.len(), 0);
-        self.repeated.sort_unstable();
+        self.repeated.sort_unstable_by_key(|(end, _)| *end);
         for (end, memo) in self.repeated.iter().map(|&(end, memo)| (end as usize, memo)) {
             unit.put(&self.bytes.0[std::mem::replace(&mut written, end)..end])?;
             unit.sized(op::BINPUT, memo)?;
@@ -369,6 +394,7 @@ impl Bytes {
     }
 
     /// Writes the opcode for one byte or the one for four.
+    #[inline(always)]
     fn sized(&mut self, [short, long]: [u8; 2], value: u32) -> Result {
         match value.to_le_bytes() {
             [low, 0, 0, 0] => self.put(&[short, low]),
@@ -397,7 +423,13 @@ impl Bytes {
                 .put(&[op::BINFLOAT])
                 .and_then(|()| self.put(&it.float().to_be_bytes())),
             Sort::Str => match it.short_ascii() {
-                Some((bytes, length)) => self.text(op::BINUNICODE, &bytes[..length]),
+                Some((bytes, length)) => {
+                    // A copy of a fixed size needs no call.
+                    self.put(&[op::BINUNICODE[0], length as u8])?;
+                    self.put(&bytes)?;
+                    self.0.truncate(self.0.len() - bytes.len() + length);
+                    Ok(())
+                }
                 None => self.text(op::BINUNICODE, it.utf8()?.content()?),
             },
             Sort::Bytes => self.text(op::BINBYTES, it.hold().content()?),

@@ -4,6 +4,7 @@
 
 use std::ops::Range;
 
+use super::encode::Sections;
 use super::memory::{Map, Push, mix};
 use super::numbers::{Numbers, split};
 use super::pieces::Piece;
@@ -40,7 +41,7 @@ const WAITS: u8 = 0x40;
 const NEAR: u32 = 256;
 
 /// Memory is fetched so many nodes before it is read.
-const SOON: usize = 8;
+pub(super) const SOON: usize = 8;
 
 pub(super) struct Scan {
     pub numbers: Numbers,
@@ -53,6 +54,7 @@ pub(super) struct Scan {
     /// While nodes are encoded, one that the scan has not met is a change by a thread.
     pub is_closed: bool,
     pub recall: Recall,
+    pub sections: Option<Sections>,
     entries: u32,
     /// New nodes that lie too deep to be visited at once.
     deep: Vec<u32>,
@@ -134,6 +136,7 @@ impl Scan {
             found: Found::default(),
             is_closed: false,
             recall: Recall::default(),
+            sections: None,
             entries: 0,
             deep: Vec::new(),
             far: Vec::new(),
@@ -154,17 +157,23 @@ impl Scan {
             let mut far = std::mem::take(&mut self.far);
             far.sort_unstable();
             for (at, number) in far.iter().enumerate() {
-                if let Some(node) = far.get(at + 2 * SOON).and_then(|it| self.held(*it)) {
-                    prefetch(node.address());
-                }
-                if let Some(node) = far.get(at + SOON).and_then(|it| self.held(*it)) {
-                    self.reader.prefetch_items(node);
-                }
+                self.prefetch_nodes(|ahead| far.get(at + ahead).copied());
                 self.resume(*number, false)?;
                 self.visit_deep()?;
             }
         }
         Ok(pieces)
+    }
+
+    /// `later` gives the number of the node that is read so many steps from now.
+    #[inline(always)]
+    pub(super) fn prefetch_nodes(&self, later: impl Fn(usize) -> Option<u32>) {
+        if let Some(node) = later(2 * SOON).and_then(|it| self.held(it)) {
+            prefetch(node.address());
+        }
+        if let Some(node) = later(SOON).and_then(|it| self.held(it)) {
+            self.reader.prefetch_items(node);
+        }
     }
 
     /// The number of the node at this address, if this scan has met one.
