@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use std::{io, process, slice};
 
 use super::tracker::{Cuda, Tracker};
-use super::{CHUNK, Print};
+use super::{CHUNK, Print, sys};
 
 /// The tracker with the number of its process. A forked child needs its own, because the inherited descriptors act on its parent.
 static TRACKER: Mutex<Option<(u32, io::Result<Tracker>)>> = Mutex::new(None);
@@ -37,9 +37,9 @@ unsafe extern "C" fn nbos_pages_look(buffer: *mut c_void, prints: *mut Print, is
     };
     // SAFETY: the caller answers for both pointers.
     unsafe {
-        with_content(buffer, |tracker, content| {
+        with_content(buffer, |content| {
             let prints = slice::from_raw_parts_mut(prints, content.len().div_ceil(CHUNK));
-            tracker.look(content, prints, cuda).unwrap_or(0)
+            with_tracker(|tracker| tracker.look(content, prints, cuda).unwrap_or(0))
         })
     }
 }
@@ -47,7 +47,11 @@ unsafe extern "C" fn nbos_pages_look(buffer: *mut c_void, prints: *mut Print, is
 #[unsafe(no_mangle)]
 unsafe extern "C" fn nbos_pages_note(look: u64, number: usize, chunk: *mut c_void, print: &Print) {
     // SAFETY: the caller answers for the object.
-    unsafe { with_content(chunk, |tracker, content| tracker.note(look, number, content, *print)) }
+    unsafe {
+        with_content(chunk, |content| {
+            with_tracker(|it| it.note(look, number, content, *print))
+        })
+    }
 }
 
 #[unsafe(no_mangle)]
@@ -58,9 +62,16 @@ extern "C" fn nbos_pages_code_runs() {
     }
 }
 
-unsafe fn with_content<T: Default>(object: *mut c_void, work: impl FnOnce(&mut Tracker, &[u8]) -> T) -> T {
+/// As [`sys::lend`], with 0 for an error.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn nbos_pages_lend(buffer: *mut c_void, pipe: c_int) -> usize {
+    // SAFETY: the caller answers for the object.
+    unsafe { with_content(buffer, |content| sys::lend(content, pipe)) }
+}
+
+unsafe fn with_content<T: Default, E>(object: *mut c_void, work: impl FnOnce(&[u8]) -> Result<T, E>) -> T {
     let mut view = View::default();
-    // SAFETY: the memory stays until the view is released. A native thread may write to it, but its bytes only go into a hash.
+    // SAFETY: the memory stays until the view is released. A native thread may write to it, but its bytes only go into a hash or a pipe.
     unsafe {
         if PyObject_GetBuffer(object, &raw mut view, 0) != 0 {
             return T::default();
@@ -70,7 +81,7 @@ unsafe fn with_content<T: Default>(object: *mut c_void, work: impl FnOnce(&mut T
         } else {
             slice::from_raw_parts(view[0] as *const u8, view[2])
         };
-        let result = with_tracker(|tracker| work(tracker, content));
+        let result = work(content);
         PyBuffer_Release(&raw mut view);
         result.unwrap_or_default()
     }

@@ -13,6 +13,7 @@ unsafe extern "C" {
     fn ioctl(descriptor: c_int, request: c_ulong, ...) -> c_int;
     fn fcntl(descriptor: c_int, command: c_int, ...) -> c_int;
     fn madvise(start: usize, len: usize, advice: c_int) -> c_int;
+    fn vmsplice(pipe: c_int, spans: *const [usize; 2], count: usize, flags: c_int) -> isize;
     fn dlopen(name: *const c_char, flags: c_int) -> *mut c_void;
     fn dlsym(library: *mut c_void, name: *const c_char) -> *mut c_void;
 }
@@ -89,6 +90,14 @@ pub(super) fn status_flags(descriptor: RawFd) -> io::Result<c_int> {
 pub(super) fn advise(span: &Span, advice: Advice) {
     // SAFETY: both keep the content of the memory.
     unsafe { madvise(span.start, span.len(), advice as c_int) };
+}
+
+/// Puts the pages of the content into the writing end of a pipe, without a copy: vmsplice(2). Gives the number of bytes that had room.
+pub(super) fn lend(content: &[u8], pipe: RawFd) -> io::Result<usize> {
+    const NO_WAIT: c_int = 2;
+    // SAFETY: the two words are an `iovec`. Linux only reads these pages, and keeps them for as long as it needs them.
+    let count = unsafe { vmsplice(pipe, &[content.as_ptr() as usize, content.len()], 1, NO_WAIT) };
+    count.try_into().map_err(|_| io::Error::last_os_error())
 }
 
 /// A function that gives the result code of asking CUDA for the memory type of an address. `None` while nothing has loaded the driver.

@@ -8,6 +8,8 @@ import struct
 from collections.abc import Sequence
 from typing import Any
 
+from nbos_kernel.internal.wire import splice
+
 Buffer = bytes | bytearray | memoryview
 
 PREFIX = struct.Struct("<IQ")
@@ -93,6 +95,9 @@ def write_frame(sock: socket.socket, header: dict[str, Any], body: Sequence[Buff
     parts = [view for part in body if len(view := as_bytes_view(part))]
     prefix = PREFIX.pack(len(raw), sum(map(len, parts)))
     queue: list[Any] = [prefix + raw, *parts]
+    if header.get("t") == "chunk" and len(parts) == 1 and len(parts[0]) >= splice.LARGE:
+        sock.sendall(queue[0])
+        queue = [rest] if (rest := parts[0][splice.send(sock, parts[0]) :]) else []
     while queue:
         sent = sock.sendmsg(queue[:MAX_IOV])
         while sent:
