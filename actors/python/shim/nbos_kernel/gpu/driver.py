@@ -13,6 +13,7 @@ from collections.abc import Sequence
 
 from nbos_kernel.gpu.devices import Device
 from nbos_kernel.gpu.offload import Failed
+from nbos_kernel.internal.objects.catalog import Trait, libraries_with
 
 # CUDA_ERROR_NOT_INITIALIZED, as cuda.h has it.
 _NOT_STARTED = 3
@@ -48,10 +49,8 @@ _LASTING_TEXTS = (
     "MPS client has been terminated",
     "external entity outside of CUDA",
 )
-# These packages make their objects on a GPU, also from a pickle.
-ON_GPUS = frozenset("jax jaxlib tensorflow cupy cudf cuml rmm pycuda paddle mxnet warp taichi".split())
-# These ask CUDA for GPUs, when they are imported or when their first object is made, and keep the answer.
-NATIVE = ON_GPUS | {"bitsandbytes", "vllm", "deepspeed"}
+ON_GPUS = libraries_with(Trait.ON_GPUS)
+NATIVE = libraries_with(Trait.ASKS_CUDA)
 
 
 class Driver:

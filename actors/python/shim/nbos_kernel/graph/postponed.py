@@ -19,6 +19,7 @@ from typing import Any
 from nbos_kernel.gpu.driver import NATIVE, ON_GPUS
 from nbos_kernel.graph.codec import SKELETON_LENGTH
 from nbos_kernel.graph.groups import is_class
+from nbos_kernel.internal.objects.catalog import Trait, libraries_with
 from nbos_kernel.kinds.tensor_device import MARK
 from nbos_kernel.settings.imports import KEY_PREFIX as MODULES
 from nbos_kernel.settings.places import PLACE_PREFIX, is_place
@@ -27,12 +28,7 @@ from nbos_kernel.wire.streams import Body
 
 WAITING = "NB0907: it is loaded by the next cell that may use a GPU"
 
-# Importing these asks for no GPU, and imports no asker.
-_HARMLESS = frozenset(
-    "numpy pandas scipy sklearn matplotlib mpl_toolkits matplotlib_inline seaborn statsmodels PIL dateutil pytz cycler kiwisolver "
-    "contourpy pyparsing fontTools pyarrow packaging tqdm joblib requests urllib3 IPython ipywidgets traitlets comm cloudpickle "
-    "torch sympy mpmath".split()
-)
+_HARMLESS = libraries_with(Trait.QUIET_IMPORT)
 # No name that is looked for in a pickle is longer (bytes).
 _LONGEST = 300
 

@@ -37,6 +37,7 @@ from IPython.core.inputtransformer2 import TransformerManager
 from nbos_kernel.graph import static
 from nbos_kernel.graph.session import Session
 from nbos_kernel.internal.graph.chores import Chores
+from nbos_kernel.internal.objects.catalog import Trait, libraries_with
 from nbos_kernel.objects.classify import ATOMS, is_loose, is_notebook_class
 from nbos_kernel.objects.kind import known
 from nbos_kernel.objects.survey import MANY
@@ -58,16 +59,9 @@ _STDLIB = sys.stdlib_module_names - frozenset(
     "distutils lib2to3 idlelib faulthandler atexit signal _signal copyreg test turtle turtledemo fcntl mmap termios symtable "
     "compileall py_compile zipapp rlcompleter cgi cgitb wsgiref pydoc antigravity this __main__ _xxsubinterpreters".split()
 )
-# Libraries that compute on the processor, and those that these bring along.
-_PACKAGES = frozenset(
-    "numpy pandas scipy sklearn matplotlib mpl_toolkits seaborn statsmodels patsy PIL dateutil pytz tzdata six cycler kiwisolver "
-    "contourpy pyparsing pyarrow packaging tqdm joblib threadpoolctl requests urllib3 certifi idna charset_normalizer tabulate "
-    "matplotlib_inline".split()
-)
+_PACKAGES, _TAKEOVERS = libraries_with(Trait.ON_CPU), libraries_with(Trait.REPLACES)
 # Of IPython, only what shows things.
 _SHOWING = ("IPython.display", "IPython.core.display", "IPython.lib.display", "IPython.core.pylabtools")
-# They make pandas or scikit-learn compute on a GPU, or install another one in their place.
-_TAKEOVERS = frozenset("cudf cuml cupy sklearnex daal4py fireducks modin".split())
 # Attributes of those packages that run code from a file or a text, by package.
 _RISKS = {
     "numpy": frozenset("load ctypeslib f2py read_array".split()),

@@ -11,13 +11,11 @@ from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any
 
 from nbos_kernel.compat import cloudpickle
+from nbos_kernel.internal.objects.catalog import Trait, libraries_with
 from nbos_kernel.internal.objects.plugins import SWITCHED_OFF
 from nbos_kernel.objects.classify import is_a
 
-KNOWN = sys.stdlib_module_names | frozenset(
-    "__main__ nbos_kernel IPython ipykernel ipywidgets traitlets comm zmq tornado debugpy matplotlib_inline "
-    "numpy pandas scipy sklearn matplotlib mpl_toolkits joblib torch jax jaxlib".split()
-).difference(SWITCHED_OFF)
+KNOWN = sys.stdlib_module_names | (libraries_with(Trait.KNOWN) - SWITCHED_OFF)
 
 
 def library_of(it: Any, but: frozenset[str] = KNOWN) -> str | None:

@@ -8,13 +8,13 @@ import functools
 import sys
 from typing import Any
 
+from nbos_kernel.internal.objects.catalog import Trait, libraries_with
 from nbos_kernel.kinds.instances import Shape
 from nbos_kernel.objects import libraries
 from nbos_kernel.objects.classify import is_notebook_class
 from nbos_kernel.objects.kind import known
 
-# The corpus compares the copies of these packages' objects, so a session of plain data needs no further process.
-_AUDITED = sys.stdlib_module_names | {"nbos_kernel", "IPython", "ipykernel", "ipywidgets", "traitlets", "comm", "numpy", "pandas"}
+_AUDITED = sys.stdlib_module_names | libraries_with(Trait.AUDITED)
 _HOOKS = ("__reduce_ex__", "__reduce__", "__getstate__", "__setstate__", "__getnewargs__", "__getnewargs_ex__", "__new__")
 
 
