@@ -254,6 +254,7 @@ def test_memory_that_cuda_knows_is_always_hashed_and_a_suspended_driver_is_not_a
     driver = "unsigned long at, calls; int cuPointerGetAttribute(void *o, int a, unsigned long p) { calls++; return p - at >= 1 << 20; }"
     subprocess.run("cc -shared -fPIC -xc - -o cuda -Wl,-soname,libcuda.so.1".split(), input=driver.encode(), cwd=tmp_path, check=True)
     code = f"""from test_pages import *
+before_the_driver = tracked()
 cuda = ctypes.CDLL({str(tmp_path / "cuda")!r})
 known, other, calls = memory(), tracked(), WORD.in_dll(cuda, "calls")
 WORD.in_dll(cuda, "at").value = address(known) + CHUNK

@@ -4,6 +4,7 @@
 use std::ffi::{c_char, c_int, c_long, c_ulong, c_void};
 use std::io;
 use std::os::fd::{FromRawFd, OwnedFd, RawFd};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Span;
 
@@ -15,7 +16,16 @@ unsafe extern "C" {
     fn madvise(start: usize, len: usize, advice: c_int) -> c_int;
     fn vmsplice(pipe: c_int, spans: *const [usize; 2], count: usize, flags: c_int) -> isize;
     fn dlopen(name: *const c_char, flags: c_int) -> *mut c_void;
+    fn dl_iterate_phdr(visit: extern "C" fn(&Library, usize, &mut u64) -> c_int, data: &mut u64) -> c_int;
     fn dlsym(library: *mut c_void, name: *const c_char) -> *mut c_void;
+}
+
+/// The start of `dl_phdr_info`.
+#[repr(C)]
+struct Library {
+    unused: [usize; 4],
+    /// The process has loaded so many libraries since it began.
+    loads: u64,
 }
 
 /// `UFFDIO_API`, `UFFDIO_REGISTER`, `UFFDIO_UNREGISTER` and `UFFDIO_WRITEPROTECT` of ioctl_userfaultfd(2).
@@ -105,13 +115,34 @@ pub(super) fn cuda_memory_query() -> Option<impl Fn(usize) -> c_int> {
     const LAZY_AND_NO_LOAD: c_int = 1 | 4;
     const MEMORY_TYPE: c_int = 2;
     type Query = unsafe extern "C" fn(*mut u64, c_int, usize) -> c_int;
+    // A search that fails goes through the disk, and takes longer than the hash of a megabyte.
+    static MISSING_AT: AtomicU64 = AtomicU64::new(u64::MAX);
+    let loads = library_loads();
+    if MISSING_AT.load(Ordering::Relaxed) == loads {
+        return None;
+    }
     // SAFETY: the library is never closed, cuda.h gives the function this signature, and the attribute has four bytes.
     unsafe {
-        let library = std::ptr::NonNull::new(dlopen(c"libcuda.so.1".as_ptr(), LAZY_AND_NO_LOAD))?;
-        let symbol = dlsym(library.as_ptr(), c"cuPointerGetAttribute".as_ptr());
+        let library = dlopen(c"libcuda.so.1".as_ptr(), LAZY_AND_NO_LOAD);
+        if library.is_null() {
+            MISSING_AT.store(loads, Ordering::Relaxed);
+            return None;
+        }
+        let symbol = dlsym(library, c"cuPointerGetAttribute".as_ptr());
         let query = std::mem::transmute::<*mut c_void, Option<Query>>(symbol)?;
         Some(move |address| query(&mut 0, MEMORY_TYPE, address))
     }
+}
+
+fn library_loads() -> u64 {
+    extern "C" fn first(library: &Library, _size: usize, loads: &mut u64) -> c_int {
+        *loads = library.loads;
+        1
+    }
+    let mut loads = 0;
+    // SAFETY: both glibc and musl pass these fields, as dl_iterate_phdr(3) describes them.
+    unsafe { dl_iterate_phdr(first, &mut loads) };
+    loads
 }
 
 fn checked(result: c_int) -> io::Result<c_int> {
