@@ -145,7 +145,7 @@ bench-idle:
     cargo build --release -p nbos
     cargo bench -p nbos-integration --bench idle
 
-# measures a training of ResNet-18 with save points, whose host is killed, in a release build, four minutes; writes docs/internals/results/save-points.md
+# measures a training of ResNet-18 with save points, whose host is killed, in a release build, eight minutes; writes docs/internals/results/save-points.md
 bench-save-points:
     .ci/python --version
     cargo build --release -p nbos
