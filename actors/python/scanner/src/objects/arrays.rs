@@ -25,19 +25,25 @@ impl Array {
             .buffer()
             .filter(|whole| buffer.is_read_only() || !whole.is_read_only())?;
         let offset = buffer.address().wrapping_sub(whole.address());
-        // numpy does not tell the true stride of an axis with one element.
-        let is_exact = offset < whole.content()?.len() && buffer.shape().iter().all(|length| *length > 1);
-        is_exact.then_some(Self {
+        let is_inside = offset < whole.content()?.len() && !buffer.shape().contains(&0);
+        is_inside.then_some(Self {
             buffer,
             offset: Some(offset as isize),
         })
     }
 
-    /// Whether it is read-only, its offset or -1, its shape and its strides.
+    /// Whether it is read-only, its offset, its shape and its strides. An owner's offset is -1, or -2 in the order of Fortran.
     pub(super) fn layout(&self) -> impl Iterator<Item = i64> {
-        let head = [self.buffer.is_read_only().into(), self.offset.unwrap_or(-1)];
+        let of_owner = || if self.buffer.is_dense(b'C') { -1 } else { -2 };
+        let head = [self.buffer.is_read_only().into(), self.offset.unwrap_or_else(of_owner)];
+        // A loader gives an owner the usual strides, and its copy has to have the same signature.
+        let strides = if self.offset.is_some() {
+            self.buffer.true_strides()
+        } else {
+            self.buffer.strides()
+        };
         head.into_iter()
-            .chain(self.buffer.shape().iter().chain(self.buffer.strides()).copied())
+            .chain(self.buffer.shape().iter().chain(strides).copied())
             .map(|it| it as i64)
     }
 

@@ -58,7 +58,7 @@ pub(super) fn serve(request: Object) -> Result<Owned> {
             let numbers = scan.as_ref().map_or(&state.numbers, |scan| &scan.numbers);
             return list(integers(argument).filter_map(|it| Some(split(numbers.near(it as usize)?).0)));
         }
-        (b"addresses", _) => return addresses(argument, request.list_item(2)?.class()),
+        (b"addresses", _) => return addresses(argument, request.list_item(2)?.class(), request.list_item(3)?.class()),
         (b"fingerprint", None) => {
             let mut fingerprint = Fingerprint::new(&state.numbers, Reader::new(argument)?)?;
             fingerprint.counts = index(request.list_item(5)?)? != 0;

@@ -7,7 +7,11 @@ use super::Result;
 use super::memory::{Addresses, Map, Push, mix};
 use super::numbers::Numbers;
 use super::reader::{Reader, Sort};
-use super::sys::{Object, Owned};
+use super::scan::SOON;
+use super::sys::{Object, Owned, prefetch};
+
+/// A dictionary has the address of its table so many bytes after its own.
+const TABLE_AT: usize = 32;
 
 pub(super) struct Fingerprint<'a> {
     reader: Reader,
@@ -118,9 +122,20 @@ impl<'a> Fingerprint<'a> {
 /// Eight bytes for each object of a list, which sign the addresses that it holds. A `tuple` stands for its items, such as the cells of a closure.
 ///
 /// The held objects are not read, so this is fast enough for all tables of a large library.
-pub(super) fn addresses(holders: Object, tuple: Object) -> Result<Owned> {
+pub(super) fn addresses(holders: Object, tuple: Object, dict: Object) -> Result<Owned> {
     let (mut signatures, mut held) = (Vec::new(), Vec::new());
-    for index in 0..holders.list_len() {
+    let count = holders.list_len();
+    for index in 0..count {
+        let later = |steps: usize| holders.list_item((index + steps).min(count - 1));
+        prefetch(later(2 * SOON)?.address());
+        prefetch(later(2 * SOON)?.address() + TABLE_AT);
+        match later(SOON)? {
+            it if it.class() == dict => it.prefetch_items(true),
+            it if it.class() == tuple => {
+                (0..it.tuple_len()).try_for_each(|at| it.tuple_item(at).map(|item| prefetch(item.address())))?;
+            }
+            _ => {}
+        }
         let it = holders.list_item(index)?;
         let (mut at, mut pair, mut signature) = (0, [it; 2], 0);
         while it.next_pair(&mut at, &mut pair).is_ok() {

@@ -410,10 +410,23 @@ impl Buffer {
         }
     }
 
-    /// The bytes, if they lie in the order of C.
+    /// numpy's buffer has a stride of its own for an axis with one element.
+    pub(super) fn true_strides(&self) -> &[isize] {
+        // SAFETY: the owner is an array, and numpy's ABI fixes the place of `strides` in `PyArrayObject`.
+        match self.axes {
+            0 => &[],
+            axes => unsafe { slice::from_raw_parts(ptr::with_exposed_provenance(word(self.owner, 5)), axes as usize) },
+        }
+    }
+
+    pub(super) fn is_dense(&self, order: u8) -> bool {
+        !self.start.is_null() && PyBuffer_IsContiguous(self, order as c_char) != 0
+    }
+
+    /// The bytes, if they lie in the order of C or of Fortran.
     pub(super) fn content(&self) -> Option<&[u8]> {
-        let is_dense = !self.start.is_null() && PyBuffer_IsContiguous(self, b'C' as c_char) != 0;
-        is_dense.then(|| unsafe { slice::from_raw_parts(self.start, self.length) })
+        self.is_dense(b'A')
+            .then(|| unsafe { slice::from_raw_parts(self.start, self.length) })
     }
 }
 

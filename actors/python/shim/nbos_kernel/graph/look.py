@@ -30,7 +30,7 @@ from nbos_kernel.graph.walk import Facts, Walker, nans_of
 from nbos_kernel.internal.graph import appendix, flat, seals
 from nbos_kernel.internal.graph.stale import passes
 from nbos_kernel.internal.objects import scanner
-from nbos_kernel.internal.objects.heap import Heap, Scan
+from nbos_kernel.internal.objects.heap import Heap, Scan, keep_left_out
 from nbos_kernel.objects.pins import BOOK, is_absent, pin_of
 from nbos_kernel.objects.segments import Cutter, remember
 from nbos_kernel.settings import collector
@@ -323,6 +323,7 @@ class Look:
         if scanner.IS_LOADED and (scan.has_begun or any(group.facts.nodes for group in self._old.values())):
             heaps = (group.facts for group in session.groups.by_key.values() if group.facts.nodes)
             scanner.call(b"keep", [~token for facts in heaps for token in facts.tokens if token < 0])
+            keep_left_out(session.groups.owner, (it for group in session.groups.by_key.values() for it in group.units))
 
     def _restructure(self, touched: list[str], scan: Scan) -> None:
         groups = self._session.groups
@@ -441,7 +442,7 @@ class Look:
             if scan is None:
                 payload = session.codec.dump_isolated(sound, group.facts, context)
             else:
-                context.heap = Heap(scan, group.facts.tokens, group.facts.entries)
+                context.heap = Heap(scan, group.facts.tokens, group.facts.entries, group.facts.nodes)
                 payload, group.units = session.codec.dump(sound, group.facts, context), context.heap.units
                 context.heap.check_use()
             group.fingerprint = payload.fingerprint()

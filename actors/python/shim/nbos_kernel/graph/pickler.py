@@ -150,6 +150,8 @@ class StatePickler(cloudpickle_package.Pickler):
                 return self.pin(obj, f"{type(error).__name__}: {error}")
         if issubclass(cls, type):
             return self._class(obj)
+        if cls is object and obj is functions.keywords_mark():
+            return functions.keywords_mark, ()
         found = self._singletons.find(obj)
         if found is not None:
             return rebuild.singleton, found
@@ -271,7 +273,7 @@ class StatePickler(cloudpickle_package.Pickler):
                 if own is not None and (state[0] if isinstance(state, tuple) else state) is own:
                     return make, arguments, state, items, pairs, instances.share_attributes
             return reduced
-        elif reduced[0] is cls and is_notebook_class(cls):
+        elif reduced[0] is cls and self._is_notebook_class(cls):
             return instances.made_by_base(obj, reduced)
         return reduced
 

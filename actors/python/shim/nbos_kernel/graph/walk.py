@@ -37,6 +37,7 @@ from nbos_kernel.objects.segments import TABLES, AsLoaded, Cut, Cutter
 from nbos_kernel.objects.singletons import Singletons
 from nbos_kernel.objects.survey import MANY
 from nbos_kernel.settings.modules import PREFIX as MODULE_PREFIX
+from nbos_kernel.settings.modules import contents_of
 
 Made = TypeVar("Made")
 
@@ -195,11 +196,14 @@ class Walker:
             return facts
         if kind in ATOMS or kind is tuple or kind is frozenset:
             self.meet(value)
-        self._may_enter = self.is_scanned(name) and not facts.identities
-        self._walk([*parts.relatives(value, self.namespace.values()), value])
+        self._walk_and_scan([*parts.relatives(value, self.namespace.values()), value])
+        return facts
+
+    def _walk_and_scan(self, starts: list[Any]) -> None:
+        self._may_enter = self.is_scanned(self._member) and not self.found.identities
+        self._walk(starts)
         if self._outside:
             self.outside(self._outside)
-        return facts
 
     def outside(self, objects: list[Any]) -> None:
         """The heap of the member at hand refers to these objects. No entry lies below them."""
@@ -226,7 +230,13 @@ class Walker:
     def place(self, member: str, value: Any) -> Facts:
         """As a variable whose value is made anew each time: its own identity means nothing."""
         facts = self._start(member)
-        self._walk([value])
+        if member.startswith(MODULE_PREFIX) and type(value) is tuple:
+            # Its own tuples must not become nodes, whose numbers last.
+            self._stack = []
+            self.elements(contents_of(value))
+            self._walk_and_scan(self._stack)
+        else:
+            self._walk([value])
         return facts
 
     def pass_over(self, obj: Any) -> None:
@@ -339,11 +349,18 @@ class Walker:
         if type(obj) is list or type(obj) is dict:
             return self.cuts(obj)
         is_queue = type(obj) is not set and not getattr(obj, "__dict__", None)
-        return is_queue and (self._may_enter or isinstance(self._cutter, AsLoaded)) and self.cuts(obj, lambda: items_of_queue(obj))
+        return is_queue and self.heaps(obj, lambda: items_of_queue(obj))
+
+    def heaps(self, container: Any, items: Callable[[], list[Any]]) -> bool:
+        """As `cuts`, for a container that can have its items in a heap, but has no segments."""
+        return (self._may_enter or isinstance(self._cutter, AsLoaded)) and self.cuts(container, items)
 
     def _enters(self, obj: Any) -> bool:
         """False for an object that the scanner does not take for a node, or to which a cycle has led the walk back."""
-        if id(obj) in self._by_name or self._seen.get(id(obj)) is self._member:
+        if id(obj) in self._by_name:
+            return False
+        # A variable's own tuple is met before the walk.
+        if self._seen.get(id(obj)) is self._member and (type(obj) not in (tuple, frozenset) or ATOMS.issuperset(map(type, obj))):
             return False
         if self.scan is None:
             raise NeedsScan

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import functools
 import gc
+import itertools
 import sys
 import types
 from collections.abc import Callable, Iterable
@@ -21,7 +22,8 @@ from nbos_kernel.kinds import instances
 from nbos_kernel.objects import codes, rebuild
 from nbos_kernel.objects.bytecode import code_names
 from nbos_kernel.objects.classify import ATOMS, is_a, is_loose
-from nbos_kernel.objects.kind import Found, Kind, Sharing, Type, of_closure
+from nbos_kernel.objects.filling import FILLING
+from nbos_kernel.objects.kind import Call, Found, Kind, Sharing, Type, of_closure
 from nbos_kernel.objects.originals import ORIGINALS
 from nbos_kernel.objects.survey import MANY
 from nbos_kernel.settings import modules
@@ -110,7 +112,19 @@ def _describe_lambda(func: Any) -> tuple[Any, ...]:
     return () if has_more or is_renamed else (b"", (bare_lambda, code, func.__qualname__))
 
 
-DESCRIBERS[types.FunctionType] = _describe_lambda
+def _describe_method(method: Any) -> tuple[Any, ...]:
+    """Objects that keep their own methods as callbacks would otherwise all leave the heap."""
+    func = method.__func__
+    is_own = type(func) is types.FunctionType and func.__globals__ is rebuild.Context.namespace
+    return (b"", (bound, func, method.__self__)) if is_own else ()
+
+
+DESCRIBERS[types.FunctionType], DESCRIBERS[types.MethodType] = _describe_lambda, _describe_method
+
+
+@stored("rebuild.bound")
+def bound(_memory: bytes, func: Any, owner: Any) -> Any:
+    return types.MethodType(func, owner)
 
 
 @stored("rebuild.bare_lambda")
@@ -285,7 +299,8 @@ class Cache(Kind):
     def walk(self, walker: Walker, wrapper: Any) -> None:
         """A library's own cache travels by name, so it does not join the variables that refer to it."""
         if not _is_of_library(wrapper) and walker.meet(wrapper):
-            walker.push(*walker.keep(self.children(wrapper)))
+            in_heap = wrapper.cache_info().currsize >= MANY and walker.heaps(wrapper, lambda: _in_turn(wrapper))
+            walker.push(*(vars(wrapper).values() if in_heap else walker.keep(self.children(wrapper))))
 
     def children(self, wrapper: Any) -> Iterable[Any]:
         """Not what the collector shows: the name of the attribute would join all caches."""
@@ -303,7 +318,9 @@ class Cache(Kind):
         attributes = {name: value for name, value in vars(wrapper).items() if name not in ("__wrapped__", "cache_parameters")}
         info = wrapper.cache_info()
         parameters = wrapper.cache_parameters()
-        state = (attributes, _cached(wrapper, parameters), info.hits, info.misses)
+        items = pickler.elements(wrapper)
+        calls = _cached(wrapper, parameters) if items is None else Call(calls_in, wrapper, items)
+        state = (attributes, calls, info.hits, info.misses)
         return lru_cache, (parameters, func, bool(info.hits or info.misses)), state, None, None, set_lru_cache
 
     def digest(self, wrapper: Any) -> Found:
@@ -356,6 +373,19 @@ def _cached(wrapper: Any, parameters: dict[str, Any]) -> list[tuple[tuple[Any, .
     return [(*_call(key, parameters["typed"]), result) for key, result in zip(*_entries(wrapper))]
 
 
+def _in_turn(wrapper: Any) -> list[Any]:
+    """Each key comes with its result, so that a new call changes only the end."""
+    return list(itertools.chain.from_iterable(zip(*_entries(wrapper))))
+
+
+@stored("rebuild.calls_in")
+def calls_in(wrapper: Any, items: list[Any]) -> list[Any]:
+    """As `_cached`, from the items of a heap."""
+    FILLING.moved(items, wrapper)
+    typed = wrapper.cache_parameters()["typed"]
+    return [(*_call(key, typed), result) for key, result in zip(items[::2], items[1::2])]
+
+
 def _call(key: Any, typed: bool) -> tuple[tuple[Any, ...], dict[str, Any]]:
     """The arguments a cache key was made from."""
     if not isinstance(key, tuple):
@@ -380,6 +410,11 @@ def _keywords_mark() -> Any:
 
 _KEYWORDS = _keywords_mark()
 _NO_KEYWORDS: dict[str, Any] = {}
+
+
+@stored("rebuild.keywords_mark")
+def keywords_mark() -> Any:
+    return _KEYWORDS
 
 
 class Replayed:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import warnings
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
@@ -39,6 +40,8 @@ def root_of(array: Any) -> tuple[Any, Any]:
 
 
 def address(array: Any) -> int:
+    if type(array) is numpy.ndarray:  # numpy's ABI fixes the place of this field, and the interface takes ten times as long
+        return ctypes.c_size_t.from_address(id(array) + object.__basicsize__).value
     return int(array.__array_interface__["data"][0])
 
 

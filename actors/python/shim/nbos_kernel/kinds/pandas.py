@@ -45,7 +45,9 @@ class NDFrame(Kind):
                 walker.meet(block)  # what is written through `frame["x"].array` is in all frames that have it
             _walk_values(walker, block)
         for block in getattr(manager, "blocks", ()):
-            if block.refs.has_reference():  # pandas writes in another way then, and keeps the frame's index
+            if block.refs not in walker.made:  # the question goes through all frames that share the block
+                walker.made[block.refs] = block.refs.has_reference()
+            if walker.made[block.refs]:  # pandas writes in another way then, and keeps the frame's index
                 walker.meet(block.refs)
         own = [value for name, value in frame.__dict__.items() if name not in ("_mgr", "_attrs", "_flags")]
         walker.push(*manager.axes, frame.attrs, *own)  # the names of the axes can be changed

@@ -9,7 +9,7 @@ from typing import Any
 import torch
 
 from nbos_kernel.compat.torch import without_overrides
-from nbos_kernel.internal.objects.layouts import DESCRIBERS
+from nbos_kernel.internal.objects.layouts import DESCRIBERS, IN_THIS_SCAN
 from nbos_kernel.kinds import torch_memory as tensors
 from nbos_kernel.kinds.tensor_device import HOMES
 from nbos_kernel.wire.streams import BUFFER_MIN
@@ -28,14 +28,17 @@ def describe(tensor: Any) -> tuple[Any, ...]:
 def _describe(tensor: Any) -> tuple[Any, ...]:
     if not _is_bare(tensor):
         return ()
-    holders, base, storage = holders_of(tensor), tensor._base, tensor.untyped_storage()
     layout: tuple[int, ...] = (tensor.ndim, tensor.storage_offset(), *tensor.shape, *tensor.stride())
+    if (shared := IN_THIS_SCAN.get(id(tensor._base))) and shared == (tensor.dtype, tensor.untyped_storage()._cdata):
+        return b"", (tensors.small_view, tensor._base, *layout)
+    holders, base, storage = holders_of(tensor), tensor._base, tensor.untyped_storage()
     size = storage.nbytes()
     is_own = holders in _PRIVATE and size < BUFFER_MIN and storage.resizable() and not (HOMES.noted and HOMES.of(storage) is not None)
     if base is not None:
         if not _is_bare(base) or base.dtype is not tensor.dtype or base.untyped_storage()._cdata != storage._cdata:
             return ()
         if not is_own:
+            IN_THIS_SCAN[id(base)] = base.dtype, storage._cdata
             return b"", (tensors.small_view, base, *layout)
         layout = base.ndim, base.storage_offset(), *base.shape, *base.stride(), *layout
     return (ctypes.string_at(storage.data_ptr(), size), (tensors.small, tensor.dtype, tensor.is_inference(), *layout)) if is_own else ()

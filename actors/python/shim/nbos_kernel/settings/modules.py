@@ -247,6 +247,12 @@ def _state(module: ModuleType, bound: tuple[str, ...]) -> tuple[Any, ...]:
     return _name(module), bound, spec, items, type(module)
 
 
+def contents_of(state: tuple[Any, ...]) -> list[Any]:
+    """The objects that the state of a module leads to."""
+    _, _, spec, items, cls = state
+    return [*(spec or ()), *(it for pair in items for it in pair), cls]
+
+
 def _spec(module: ModuleType) -> tuple[Any, ...] | None:
     spec = getattr(module, "__spec__", None)
     if not isinstance(spec, importlib.machinery.ModuleSpec):

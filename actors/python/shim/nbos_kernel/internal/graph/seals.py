@@ -9,6 +9,7 @@ from __future__ import annotations
 import operator
 import pickle
 from collections.abc import Iterable
+from itertools import chain
 from types import FunctionType
 from typing import Any
 
@@ -18,7 +19,7 @@ from nbos_kernel.graph.session import Session
 from nbos_kernel.internal.kinds import hints
 from nbos_kernel.internal.kinds.twins import TWINS
 from nbos_kernel.internal.objects import layouts, scanner
-from nbos_kernel.internal.objects.heap import rules
+from nbos_kernel.internal.objects.heap import Unit, rules
 from nbos_kernel.kinds import classes
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.kind import known
@@ -30,8 +31,8 @@ from nbos_kernel.wire.streams import Sink
 
 # A group gets a seal if Python takes so many seconds for its objects.
 _WORTH = 0.002
-# Seconds for a mutable object, and for a storage of a GPU with its tensors and their module.
-_PER_OBJECT, _PER_TWIN = 4e-6, 2e-4
+# Seconds for a mutable object, for a storage of a GPU with its tensors and their module, and for a value of a heap.
+_PER_OBJECT, _PER_TWIN, _PER_VALUE = 4e-6, 2e-4, 1e-7
 # Descriptions may make new objects that need descriptions, without an end.
 _ROUNDS = 200
 _OF_FUNCTION = operator.attrgetter(*"__name__ __qualname__ __module__ __doc__ __dict__ __defaults__ __kwdefaults__".split())
@@ -42,12 +43,17 @@ def is_worth(group: Group) -> bool:
     if not scanner.IS_LOADED or any(map(is_class, group.members)) or any(pin.kind != "autograd" for pin in group.pins):
         return False
     spared = _PER_OBJECT * len(facts.tokens) + _PER_TWIN * TWINS.count(facts.addresses) + segments_cost(facts)
-    return spared >= _WORTH + scan_cost(facts)
+    return spared >= _WORTH + scan_cost(facts) + _PER_VALUE * sum(map(len, _values(group)))
+
+
+def _values(group: Group) -> list[list[Any]]:
+    """The group keeps the values of its heap alive, so their addresses stand for them."""
+    return [it.values for it in group.units if isinstance(it, Unit)]
 
 
 def is_of_module(group: Group) -> bool:
     """Whether it has a module of the user, or a class from one. Each is small, but one call into a package reaches hundreds."""
-    if not (scanner.IS_LOADED and TRACKED.by_id) or group.pins or group.facts.identities:
+    if not (scanner.IS_LOADED and TRACKED.by_id) or group.pins or group.facts.identities or scan_cost(group.facts) > _WORTH:
         return False
     made = (group.facts.classes[it.removeprefix(CLASS_PREFIX)] for it in group.members if is_class(it))
     return any(it.startswith(modules.PREFIX) for it in group.members) or any(it.__module__ != "__main__" for it in made)
@@ -56,7 +62,8 @@ def is_of_module(group: Group) -> bool:
 def of(session: Session, group: Group, nans: frozenset[int], inside: Iterable[int] = (), outside: Iterable[int] = ()) -> int | None:
     """None if the scanner cannot tell, or unless the group has objects at all addresses `inside` and at none `outside`."""
     codec, facts = session.codec, group.facts
-    how = rules(layouts.to_compare, codec.singletons, [*codec.by_name, *nans], codec.check or (lambda: None))
+    kept = map(id, chain.from_iterable(_values(group)))
+    how = rules(layouts.to_compare, codec.singletons, [*codec.by_name, *nans, *kept], codec.check or (lambda: None))
     # Only its reference count shows that an object is still private to a segment.
     counts = any(segment.ids for cut in facts.cuts.values() for segment in cut.segments)
     try:
@@ -88,6 +95,8 @@ class _Describer(StatePickler):
             self._session.codec.check()
         if cls is pickle.PickleBuffer or cls is bytearray:
             return self._session.chunks.digest(pickle.PickleBuffer(obj).raw())
+        if cls is slice:
+            return obj.start, obj.stop, obj.step
         if cls is FunctionType and TRACKED.of_globals(obj.__globals__) is not None:
             # The hash tells new code from a dead one at the same address.
             code = id(obj.__globals__), id(obj.__code__), hash(obj.__code__)

@@ -12,8 +12,7 @@ import os
 import sys
 import threading
 import weakref
-from collections import OrderedDict, deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from dataclasses import dataclass
 from functools import partial
 from itertools import zip_longest
@@ -78,6 +77,15 @@ _COLUMNS: weakref.WeakValueDictionary[bytes, Column] = weakref.WeakValueDictiona
 _LAYOUTS: dict[int, tuple[weakref.ref[type], layouts.Layout]] = {}
 # The addresses of plain objects to which outside objects have led. A later object at such an address only travels more slowly.
 _LEFT_OUT: set[int] = set()
+# One capture of a heap adds so many at most.
+_MOST_EARLY = 1 << 17
+
+
+def keep_left_out(tokens: Container[int], units: Iterable[Unit | Column]) -> None:
+    """Many addresses of dead objects would take the nodes of a later heap out of it."""
+    if len(_LEFT_OUT) >= MANY:
+        outside = {it for unit in units if isinstance(unit, Unit) for it in unit.outside}
+        _LEFT_OUT.difference_update([it for it in _LEFT_OUT - outside if it not in tokens])
 
 
 def rules(layout_of: Callable[[Any], layouts.Layout], singletons: Singletons, named: Iterable[int], check: Callable[[], None]) -> list[Any]:
@@ -113,6 +121,7 @@ class Scan:
             takes_notes = alone and self._may_recall and _may_take_notes()
             trusts_notes = takes_notes and _same_layouts() and not self._store.chunks.distrusts
             how = rules(layout_of, self._singletons, [*self._named(), *_LEFT_OUT], check)
+            layouts.IN_THIS_SCAN.clear()
             self._call(b"begin", how, takes_notes and last_thread, trusts_notes)
             self.has_begun = True
         if member != self._member:
@@ -123,9 +132,9 @@ class Scan:
         return found
 
     def enter_array(self, member: str, array: Any, elements: Callable[..., list[Any]]) -> list[Found]:
-        """`elements` takes a slice, unless the array is a queue. A frame has all its columns of objects in one array."""
+        """`elements` takes a slice, unless the array is a queue or a cache. A frame has all its columns of objects in one array."""
         if id(array) not in self.arrays:
-            if type(array) in (deque, OrderedDict):
+            if not hasattr(type(array), "__array_interface__"):
                 columns = [self._column(member, None, elements)]
             else:
                 starts, chunks = range(0, array.size, _COLUMN), self._store.chunks
@@ -190,7 +199,7 @@ class Scan:
 class Heap:
     """One group's part of a scan, for its pickler."""
 
-    def __init__(self, scan: Scan, tokens: Iterable[int], entries: set[int]) -> None:
+    def __init__(self, scan: Scan, tokens: Iterable[int], entries: set[int], nodes: int = 0) -> None:
         self._scan, self._entries = scan, entries
         self._blocks = {~token for token in tokens if token < 0}
         columns = {key: parts for key, (_, parts) in scan.arrays.items() if key in entries}
@@ -213,8 +222,9 @@ class Heap:
         }
         self.is_written = False
         self._used: dict[int, Call] = {}
-        # The nodes to which its outside objects lead.
+        # The nodes to which its outside objects lead. With more of them, the segments of the Python path are faster.
         self._early: set[int] = set()
+        self._most_early = min(max(MANY, nodes // 2), _MOST_EARLY)
 
     def reference(self, obj: Any) -> Call | None:
         """For a node of this heap."""
@@ -224,7 +234,7 @@ class Heap:
         number = scanner.met(id(obj))
         if number is None or number // scanner.BLOCK not in self._blocks:
             return None
-        if not self.is_written and len(self._early) < MANY:
+        if not self.is_written and len(self._early) < self._most_early:
             self._early.add(id(obj))
             return None
         return self._use(id(obj), Call(loading.node, self.call, number))
@@ -232,7 +242,7 @@ class Heap:
     def mark_written(self) -> None:
         """The pickle has the outside objects and the units."""
         if self._early:
-            if len(_LEFT_OUT) > 8 * MANY:
+            if len(_LEFT_OUT) > 8 * _MOST_EARLY:
                 _LEFT_OUT.clear()
             else:
                 self._scan.leaves_out_more = not self._early <= _LEFT_OUT

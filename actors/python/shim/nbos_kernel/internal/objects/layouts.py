@@ -36,6 +36,8 @@ _MANAGED_DICT, _HAVE_GC = 1 << 4, 1 << 14
 # Kinds enter a function here for a class of compiled code, so that its small instances become nodes. It gives the `Description` of
 # `reader.rs`, or an empty tuple. The arguments in there must not be made for it, but for atoms.
 DESCRIBERS: dict[type, Callable[[Any], tuple[Any, ...]]] = {}
+# These functions keep here what they have found out about an object that many others share, by its address.
+IN_THIS_SCAN: dict[int, Any] = {}
 
 
 class WithoutHooks(Kind):

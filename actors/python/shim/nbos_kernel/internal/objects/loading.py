@@ -212,7 +212,11 @@ DESCRIBERS[deque] = DESCRIBERS[OrderedDict] = _describe_queue
 
 def _array(cls: Any, slots: dict[str, Any], content: bytes, is_read_only: int, offset: int, *axes: int) -> Any:
     shape, strides = axes[: len(axes) // 2], axes[len(axes) // 2 :]
-    made = cls(shape, slots["dtype"], content).copy() if offset < 0 else cls(shape, slots["dtype"], slots["base"], offset, strides)
+    if offset >= 0:
+        made = cls(shape, slots["dtype"], slots["base"], offset, strides)
+    else:
+        order = "C" if offset == -1 else "F"
+        made = cls(shape, slots["dtype"], content, order=order).copy(order)
     if is_read_only:
         made.flags.writeable = False
     return made

@@ -17,12 +17,19 @@ from nbos_kernel.objects.kind import Call
 from nbos_kernel.objects.singletons import Singletons
 from nbos_kernel.stored import stored
 
+# Libraries for tests put a class of their own in its place.
+_DATE = datetime.date
+
 
 class _ValuePickler(pickle.Pickler):
     singletons: Singletons
+    # The instances of these classes need no questions.
+    plain: set[type]
 
     def reducer_override(self, obj: Any) -> Any:
         """A value may hold an object of the notebook, as a date does its time zone."""
+        if type(obj) in self.plain:
+            return NotImplemented
         if is_notebook_class(obj) if is_a(obj, type) else (obj if type(obj) is FunctionType else type(obj)).__module__ == "__main__":
             raise Refused
         if is_a(obj, datetime.tzinfo) and type(obj) is not datetime.timezone:
@@ -31,12 +38,14 @@ class _ValuePickler(pickle.Pickler):
             # Each unit gets its own zone. If its offset varies, two times need the very same one to be subtracted by the wall clock.
             if obj.utcoffset(None) is None and pickle.loads(pickle.dumps(obj)) is not obj:
                 raise Refused
+        elif not callable(obj):
+            self.plain.add(type(obj))
         return NotImplemented
 
 
 def section_of(values: list[Any], singletons: Singletons) -> bytes:
     pickler = _ValuePickler(file := io.BytesIO(), 5)
-    pickler.singletons = singletons
+    pickler.singletons, pickler.plain = singletons, set()
     try:
         pickler.dump(_by_classes(values[::-1]))
     except MemoryError:
@@ -47,17 +56,19 @@ def section_of(values: list[Any], singletons: Singletons) -> bytes:
 
 
 def _by_classes(values: list[Any]) -> Any:
-    """A scalar of numpy takes several microseconds to pickle, so those of one class travel together."""
+    """A date or a scalar of numpy takes several microseconds to pickle, so those of one class travel together."""
     numpy: Any = sys.modules.get("numpy")
     classes = dict.fromkeys(map(type, values), 0)
-    scalars = [it for it in classes if it.__module__ == "numpy" and numpy.dtype(it).kind in "biufcU"]
+    scalars = [it for it in classes if it is _DATE or (it.__module__ == "numpy" and numpy.dtype(it).kind in "biufcU")]
     if not scalars:
         return values
     classes.update((it, number) for number, it in enumerate(scalars, 1))
     order = bytes(map(classes.__getitem__, map(type, values)))
     columns: list[Any] = [[it for it, at in zip(values, order) if at == number] for number in range(len(scalars) + 1)]
     for number, cls in enumerate(scalars, 1):
-        if issubclass(cls, str):
+        if cls is _DATE:
+            columns[number] = Call(map, cls.fromordinal, list(map(cls.toordinal, columns[number])))
+        elif issubclass(cls, str):
             columns[number] = Call(map, cls, list(map(str.__str__, columns[number])))
         else:
             columns[number] = Call(numpy.frombuffer, numpy.array(columns[number], cls).tobytes(), cls)

@@ -281,7 +281,7 @@ def _sign(lives: list[Any]) -> bytes:
     """Eight bytes for each. The copies keep the signed addresses from being used again."""
     if scanner.IS_LOADED:
         with suppress(scanner.Refused):
-            return bytes(scanner.call(b"addresses", lives, ()))
+            return bytes(scanner.call(b"addresses", lives, (), {}))
     inside = (gc.get_referents(*it) if type(it) is tuple else gc.get_referents(it) for it in lives)
     keys = (dict.keys(it) if is_a(it, dict) else () for it in lives)
     return b"".join(hash((*map(id, a), *map(id, b))).to_bytes(8, "little", signed=True) for a, b in zip(inside, keys))

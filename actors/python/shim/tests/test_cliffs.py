@@ -1,0 +1,87 @@
+"""Ordinary ways to hold many objects: the scanner takes them, and they behave as in a plain kernel after each change of process."""
+
+import pytest
+from beside import CRASH, MOVE, check_beside_plain
+from moving import moving
+
+CACHE = "import functools\n@functools.lru_cache({})\ndef x(a, b=0): return [a, b]\nfor i in range(5000): x(i), x(i, b=1.0)"
+CALLS = "x(4999).append(1); first = x(4998, b=1.0); x(-1)", "x(4999), first is x(4998, b=1.0), x(4998, b=1), x(3), x.cache_info()"
+ARRAYS = "[(it.tolist(), it.strides, it.flags.owndata, it.flags.f_contiguous) for it in x[:8]]"
+MODULE = "ROWS = [{'a': [n]} for n in range(9000)]\ndef get(n): return ROWS[n]"
+# Each has a cell that makes `x`, a cell that changes it, and an expression to compare.
+CASES = {
+    "a cache": (CACHE.format("None"), *CALLS),
+    "a full cache with types": (CACHE.format("4000, typed=True"), *CALLS),
+    "a tuple from zip": ("x, y = zip(*[([n], n) for n in range(9000)])", "x[3].append(1); z = x; w = [x]", "x[:5], z is x is w[0]"),
+    "a frozen set": ("x = frozenset((n, n) for n in range(9000))", "z = x", "list(x)[:9], z is x"),
+    "objects with their own methods": (
+        "class N:\n  def __init__(s, n): s.n, s.call = n, s.get\n  def get(s): return s.n\nx = list(map(N, range(9000)))",
+        "x[3].n -= 1; first = x[3].call; x[4].call = x[5].get",
+        "first(), first is x[3].call, x[4].call.__self__ is x[5], first.__func__ is N.get",
+    ),
+    "short queues": (
+        "import collections as c; x = [[c.OrderedDict(a=n), c.deque([n])] for n in range(5000)]",
+        "x[3].append(1)",
+        "x[:5]",
+    ),
+    "windows of one column": (
+        "import numpy as np; a = np.arange(27_000.).reshape(-1, 3).copy()\n"
+        "x = [it for n in range(3000) for it in (a[n : n + 4, :1], a[n, None], a[n : n + 1 : 5, ::-1], a[n, 1, ...])]",
+        "a[1] += 1",
+        ARRAYS,
+    ),
+    "the order of Fortran": (
+        "import numpy as np; a = np.asfortranarray(np.arange(27_000.).reshape(-1, 3))\n"
+        "x = [it for n in range(3000) for b in [a[n : n + 4].copy('F')] for it in (a[n : n + 4], b, b[1])]",
+        "a[1] += 1; x[2] += 5",
+        ARRAYS,
+    ),
+    "data in a module": (
+        f"open('data.py', 'w').write({MODULE!r}); import data; x = data.ROWS[::2]",
+        "data.get(2)['a'].append(1); data.ROWS.append({})",
+        "x[:3], x[7] is data.get(14), len(data.ROWS)",
+    ),
+    "thousands of outside objects that lead back": (
+        "x = [[n] for n in range(40_000)]; x += map(KeyError, x[:1200])",
+        "x[3].append(1)",
+        "x[40_003], x[-1].args[0] is x[1199]",
+    ),
+    "dates": (
+        "import datetime as d; x = [[d.date.fromordinal(n + 1), d.datetime(2020, 1, 1, microsecond=n)] for n in range(9000)]\n"
+        "x += map(KeyError, range(1200))",
+        "for _ in range(2): x[3][0] += d.timedelta(1)",
+        "x[:5]",
+    ),
+}
+HEAVY = {
+    "rows of a frame with lists": (
+        "import pandas as pd; x = pd.DataFrame({'l': [[n] for n in range(90_000)], 'n': 1}); r = [it for _, it in x[:1100].iterrows()]",
+        "r[3].l.append(1)",
+        "x.l[3], r[9].l is x.l[9]",
+    ),
+    "rows of a tensor": (
+        "import torch; t = torch.arange(90_000.).reshape(-1, 10).clone(); x = list(t)",
+        "t[1] += 1; x[2].data = torch.ones(2); x[3] = x[3].view(torch.int32)",
+        "x[:5], x[9]._base is t",
+    ),
+}
+EVERY = [pytest.param(*case, id=name, marks=[pytest.mark.heavy] * (name in HEAVY)) for name, case in (CASES | HEAVY).items()]
+FACTS = "(lambda it: print(it.nodes, len(it.tokens) + len(it.entries)))(get_ipython().kernel._state.groups.by_member['x'].facts)"
+
+
+def follow(session):
+    assert session.manifest.follow(session.there) == []
+
+
+@pytest.mark.parametrize("make, change, shown", EVERY)
+def test_they_travel(make, change, shown):
+    show = f"print(({shown}))"
+    check_beside_plain([make, follow, change, MOVE, show, change, CRASH, show, change, show])
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("make, change, shown", EVERY)
+def test_python_walks_few_of_them(make, change, shown):
+    with moving() as session:
+        nodes, walked = map(int, session.run(make, change, FACTS).split())
+        assert nodes > 3 * walked
