@@ -85,3 +85,9 @@ def test_python_walks_few_of_them(make, change, shown):
     with moving() as session:
         nodes, walked = map(int, session.run(make, change, FACTS).split())
         assert nodes > 3 * walked
+
+
+def test_a_pin_beside_the_items_of_a_large_cache_names_its_variable():
+    with moving() as session:
+        session.run(CACHE.format("None"), "import hashlib; x.sum = hashlib.md5()")
+        assert session.pinned() == ["x"]

@@ -300,6 +300,8 @@ class Cache(Kind):
         """A library's own cache travels by name, so it does not join the variables that refer to it."""
         if not _is_of_library(wrapper) and walker.meet(wrapper):
             in_heap = wrapper.cache_info().currsize >= MANY and walker.heaps(wrapper, lambda: _in_turn(wrapper))
+            if in_heap:  # like an array it has more than its items, so a search for pins must not end here
+                walker.found.arrays[id(wrapper)] += 1
             walker.push(*(vars(wrapper).values() if in_heap else walker.keep(self.children(wrapper))))
 
     def children(self, wrapper: Any) -> Iterable[Any]:
