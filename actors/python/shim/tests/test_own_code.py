@@ -205,3 +205,18 @@ def test_each_change_of_a_sealed_module_survives_a_crash():
 def test_a_module_patches_a_library_by_names_in_texts():
     source = "import collections.abc\nfor name in ('Iterable', 'Set'): setattr(collections, name, getattr(collections.abc, name))"
     check_beside_plain([file(source), "import utils", CRASH, "import collections; print(collections.Iterable, collections.Set)"])
+
+
+@pytest.mark.parametrize("count, hashed", [(3, "self.n % WIDTH"), (3000, "short(self.n)"), (3, "hash(json.dumps(self.n))")])
+def test_keys_in_a_module_may_hash_by_its_other_names(count, hashed):
+    source = f"""import json, numpy
+WIDTH, ONES = 900, numpy.ones((300, 300))
+def short(n): return n % WIDTH
+class Key:
+    def __init__(self, n): self.n = n
+    def __hash__(self): return {hashed}
+TABLE = {{Key(n): [n] for n in range({count})}}
+"""
+    show = "print(len(keys.TABLE), all(keys.TABLE[it] == [it.n] for it in keys.TABLE), keys.ONES.shape, keys.ONES.sum())"
+    alias = "table = keys.TABLE"
+    check_beside_plain([f"open('keys.py', 'w').write({source!r}); import keys", CRASH, show, alias, CRASH, show, "table is keys.TABLE"])

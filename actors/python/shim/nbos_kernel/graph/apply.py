@@ -288,6 +288,9 @@ class Apply:
         # One object that cannot be made here must not take the others of its group with it.
         stuck_keys = {failure["key"] for failure in stuck}
         failures += _until_stuck([it for it in waiting if it[0]["key"] in stuck_keys], functools.partial(self._or_later, self._salvage))
+        # The hash of a key may need a name that its own group brings, as the constants of a module do. That name is there now.
+        again = {it["key"] for it in stuck if "NameError" in it["why"]}.difference(it["key"] for it in failures)
+        failures += _until_stuck([it for it in waiting if it[0]["key"] in again], functools.partial(self._or_later, self._salvage))
         for failure in failures:
             for name in failure["names"]:
                 self._leave(name, absent(name, "object", failure["why"]))
