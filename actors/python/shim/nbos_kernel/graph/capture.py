@@ -50,7 +50,7 @@ LEARN = 0.010
 _SHARE = 0.02
 # The idle pass leaves out a group that takes so many seconds, if no code has run since its last look that could have changed it.
 _LARGE = 0.005
-
+_CHEAP = "a look at all variables is cheap"
 
 # The names of pinned files begin so. This released name is not used here, because the replica says which pins are files.
 FILE = "./"
@@ -62,11 +62,10 @@ class Capture:
         self._plan = Plan()
         self._before: set[str] = set()
         self._before_reads: set[str] = set()
-        # These names of the user's files and aliases lead to settings, but to no variable.
+        # These names of the user's files, aliases and detours lead to settings, but to no variable.
         self._beyond: set[str] = set()
         session.libraries.tell(self._widen, self._held_by)
-        self._callbacks = unnamed.Callbacks(session.groups, session.namespace)
-        self._of_callbacks: set[str] = set()
+        self._unnamed = unnamed.Unnamed(session)
         # Set when something ran that no plan covers: the next capture looks at everything.
         self.look_at_everything = False
         # The same is needed after the session was elsewhere, although no code has run here.
@@ -100,8 +99,8 @@ class Capture:
 
     def begin(self) -> Plan:
         """A new cell; its statements are added to the plan as IPython runs them."""
-        self._plan, self._before, self._before_reads, self._of_callbacks = Plan(), set(), set(), set()
-        self._beyond = set()
+        self._plan, self._before, self._before_reads, self._beyond = Plan(), set(), set(), set()
+        self._unnamed.begin()
         self._plain.begin()
         self._began, self._session.may_scan = time.perf_counter(), self._session.stale.is_understood
         self._session.deferred.begin()
@@ -152,9 +151,8 @@ class Capture:
         for text in session.deferred.lost_among(self._plan.names | reads, session.namespace):
             _warn(text)
         if self._everything() or not self._plain.so_far:
+            self._beyond |= self._unnamed.before(self._plan, self._before)
             session.places.before(self._scope())
-            # A library may drop a callback after its call.
-            self._of_callbacks |= self._callbacks.names(after_error=not session.shell.last_execution_succeeded)
         if session.groups.unknown:
             session.learn_those(session.groups.by_member if session.groups.cost < LEARN and not self.narrow else self._before)
         FILLING.touched(goes_on=self._beside_cells)
@@ -178,7 +176,7 @@ class Capture:
 
     def _held_by(self, name: str) -> Held:
         group = self._session.groups.by_member.get(name)
-        return Held() if group is None else Held(group.facts.classes.values(), group.facts.codes, group.members)
+        return Held() if group is None else Held(group.facts.classes.values(), group.facts.codes, group.members, group.facts.calls)
 
     # After a cell.
 
@@ -200,7 +198,9 @@ class Capture:
             if not plain:
                 self._session.groups.doubt()
                 PLUGINS.refresh(environment.changed())
+            self._unnamed.is_foreign |= self._session.libraries.is_called()
             reasons = self._variables(delta, names, plain)
+            self._unnamed.after(self._plan, [it for it in reasons if reasons[it] != _CHEAP])
             self._is_looked_at = True
             self.was_plain = plain and not (self.has_stale() or self._beside_cells)
         if plain:
@@ -294,6 +294,7 @@ class Capture:
     def _count_doubts(self) -> None:
         if self.may_all_differ() or self.has_processes():
             self._session.groups.doubt()
+            self._unnamed.holds.doubt(self._session.groups.by_key)
 
     def _is_trusted(self, group: Group) -> bool:
         return group.cost >= _LARGE and group.looked == self._session.groups.doubts
@@ -438,10 +439,8 @@ class Capture:
             return reasons
         if not plain and (not self._everything() or (groups.unreached and not self._deep)):
             add(groups.closure(session.places.hot(self._scope()), reads), "a hook or a setting leads to it")
-            named = {it.key: it for it in filter(None, map(groups.by_member.get, reasons))}.values()
-            texts = [*self._plan.codes, *(it for group in named for it in (group.held, *group.facts.codes))]
-            add(groups.closure(unnamed.in_texts(texts), reads), "code in a text may name it")
-            add(groups.closure(self._of_callbacks, reads), "a library holds it, or a function that leads to it")
+            add(groups.closure(self._unnamed.in_texts(self._plan, reasons), reads), "code in a text may name it")
+            add(groups.closure(self._unnamed.of_callbacks, reads), "a library holds it, or a function that leads to it")
         groups.unreached.difference_update(reasons)
         if (self._plan.everything and not self._deep) or not reads.isdisjoint(DYNAMIC):
             groups.unreached.clear()
@@ -449,8 +448,10 @@ class Capture:
             add((*current, *groups.by_member), "a thread runs" if self._have_run else "code has run that can reach any variable")
         add(self._before, "the cell's code leads to it")
         add(self._unverified & current, "an earlier capture was incomplete")
+        if not plain and self._unnamed.is_foreign:
+            add(groups.closure(self._unnamed.holds.exposed(), set()) - groups.unreached, "a library may have kept a part of it")
         if not plain and groups.cost < max(FULL_PASS, _SHARE * (time.perf_counter() - self._began)):
-            add(groups.by_member, "a look at all variables is cheap")
+            add(groups.by_member, _CHEAP)
         return reasons
 
     def _variables(self, delta: Delta, names: Names, plain: bool = False, trusted: Iterable[str] = ()) -> dict[str, str]:
@@ -476,7 +477,7 @@ class Capture:
         """Read the places; returns the members that are new or gone."""
         places = self._session.places
         before = set(places.now)
-        now, known = places.look(self._scope()), self._session.groups.by_member
+        now, known = places.look(self._unnamed.widened(self._scope())), self._session.groups.by_member
         self._session.codec.refresh()  # what the notebook put into a module is none of the objects that travel by name
         return {member for member in before.union(now) if member not in now or member not in known}
 
@@ -498,7 +499,7 @@ class Capture:
 
     def _ambient(self, delta: Delta) -> None:
         session = self._session
-        scope = self._scope()
+        scope = self._unnamed.widened(self._scope())
         for provider in session.ambient:
             try:
                 if not self._deep and ((provider.calls and not scope.reaches(provider.calls)) or provider.unchanged(scope)):

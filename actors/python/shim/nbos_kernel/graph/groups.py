@@ -207,6 +207,10 @@ class Groups:
         else:
             self.with_pins.pop(group.key, None)
 
+    def of(self, members: Iterable[str]) -> Iterable[Group]:
+        """The groups of these members, each once."""
+        return {it.key: it for it in map(self.by_member.get, members) if it is not None}.values()
+
     def closure(self, names: Iterable[str], reads: set[str]) -> set[str]:
         """Members reachable from `names`: the rest of their groups, the classes of their objects, and what the
         functions among them use. Every name that any of these functions uses is added to `reads`."""
@@ -226,7 +230,7 @@ class Groups:
 
     def loosen(self, members: Iterable[str], codes: Iterable[CodeType]) -> None:
         """This code is about to run and can reach these members. An object that it lets go has to end at once, as in any Python."""
-        for group in {it.key: it for it in map(self.by_member.get, members) if it is not None}.values():
+        for group in self.of(members):
             if group.pins and group.names and not group.stale_since:
                 BOOK.loosen(group.pins)
             elif (group.layouts or group.size >= PART_MIN) and (group.flat is not None or group.held is not NOTHING):

@@ -53,6 +53,10 @@ class Bindings:
         """Identity of every variable's value at the last capture or apply."""
         return self._ids
 
+    @property
+    def passed(self) -> Mapping[str, Any]:
+        return self._passed
+
     def note(self, name: str, identity: int) -> None:
         if self._ids.get(name) != identity:
             self._ids[name] = identity

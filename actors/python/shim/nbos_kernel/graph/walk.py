@@ -82,6 +82,7 @@ class Facts:
         self.nodes = self.items = 0  # of the heap
         self.has_outside = False  # the heap refers to more than builtin containers and values
         self.codes: list[CodeType] = []  # of the notebook's functions
+        self.calls: set[tuple[str, str]] = set()  # the home and the name of each function, class and module of a library
         self.identities: set[int] = set()  # the integers below that are the addresses of objects
 
     def merge(self, other: Facts) -> None:
@@ -101,6 +102,7 @@ class Facts:
         self.nodes, self.items = self.nodes + other.nodes, self.items + other.items
         self.has_outside |= other.has_outside
         self.codes += other.codes
+        self.calls |= other.calls
         self.identities |= other.identities
 
 
@@ -523,6 +525,11 @@ class Walker:
         """It needs this module, if that travels by value."""
         if identity is not None:
             self.found.uses.add(MODULE_PREFIX + identity)
+
+    def calls(self, home: Any, name: Any) -> None:
+        """A cell that reaches it may call this part of a library without naming it."""
+        if type(name) is str:
+            self.found.calls.add((home if type(home) is str else "", name))
 
     def has_class(self, cls: type) -> None:
         """It needs this class, if that is the notebook's. Classes are members of their own."""

@@ -227,6 +227,8 @@ class Class(Kind):
     def walk(self, walker: Walker, cls: Any) -> None:
         """A class of the notebook travels by itself: all that have instances of it would be one group."""
         walker.has_class(cls)
+        if not is_notebook_class(cls):
+            walker.calls(vars(cls).get("__module__"), type.__getattribute__(cls, "__name__"))
 
 
 # Slots, and what C code computes: the class of the other process has its own.

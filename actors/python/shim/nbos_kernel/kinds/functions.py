@@ -52,7 +52,7 @@ class Function(Kind):
             code_names(func.__code__, walker.found.reads)
             walker.found.codes.append(func.__code__)
         elif cloudpickle.should_pickle_by_reference(func) or shown_as(func) is not None:
-            return
+            return walker.calls(func.__module__, func.__name__)
         if not walker.meet(func):
             return
         if names is not walker.namespace:
@@ -61,6 +61,8 @@ class Function(Kind):
                 return
             home = TRACKED.of_globals(names)
             walker.uses(home)
+            if home is None:
+                walker.calls(names.get("__name__"), "")
             if module_of(names) is None or home is None and is_loose(names):
                 walker.push(names)
         walker.push(func.__defaults__, func.__kwdefaults__, func.__dict__, *hints.below(func))
@@ -205,6 +207,10 @@ class Method(Kind):
 
 class Builtin(Method):
     types = (types.BuiltinFunctionType,)
+
+    def walk(self, walker: Walker, function: Any) -> None:
+        walker.calls(function.__module__, function.__name__)
+        walker.push(*walker.keep(self.children(function)))
 
     def digest(self, function: Any) -> Found:
         owner = function.__self__

@@ -165,6 +165,7 @@ class Module(Kind):
 
     def walk(self, walker: Walker, module: Any) -> None:
         walker.uses(modules.TRACKED.identity(module))
+        walker.calls(object.__getattribute__(module, "__dict__").get("__name__"), "")
 
     def reduce(self, pickler: StatePickler, module: Any) -> Any:
         return modules.reduced(module) or pickler.ordinary(module)

@@ -121,6 +121,10 @@ class LibraryState(Setting):
     def before(self, scope: Scope) -> None:
         self._observer.arm(scope)
 
+    def is_called(self) -> bool:
+        """Whether the cell can call a library without rules of its own. The next look forgets that."""
+        return self._observer.is_called()
+
     def before_load(self) -> None:
         self._observer.guarded(self._observer.before_load)
 

@@ -41,11 +41,12 @@ class Scope:
     everything: bool = False  # it could reach anything
     deep: bool = False  # there is time to look beyond what the cell can reach
     whole: bool = False  # as long as it takes: the state moves after this look
-    far: set[str] = field(default_factory=set)  # these of the names stand only in files of the user
+    far: set[str] = field(default_factory=set)  # these of the names stand neither in the cell nor in its functions
     loaded: set[str] = field(default_factory=set)  # the last statement has only imported these modules
+    foreign: bool = False  # it has run code that nbos has not read, which may call any setter
 
     def reaches(self, names: Iterable[str]) -> bool:
-        return self.everything or not self.names.isdisjoint(names)
+        return self.everything or self.foreign or not self.names.isdisjoint(names)
 
 
 class Places:

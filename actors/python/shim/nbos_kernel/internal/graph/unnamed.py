@@ -1,4 +1,7 @@
-"""The variables that a cell can change without naming them: through code in a text, or a callback that a library holds."""
+"""The variables and settings that a cell can change without naming them: through a text, a callback or a function in a container.
+
+Code is *foreign* if it belongs to a library without rules of its own, or lies behind a pinned object.
+"""
 
 from __future__ import annotations
 
@@ -7,13 +10,17 @@ import re
 import sys
 import weakref
 from collections.abc import Iterable, Iterator
-from types import CodeType, FunctionType
+from dataclasses import replace
+from types import CodeType
 from typing import Any
 
-from nbos_kernel.graph.groups import NOTHING, Groups
+from nbos_kernel.graph.groups import NOTHING
+from nbos_kernel.graph.session import Session
+from nbos_kernel.graph.static import Plan
+from nbos_kernel.internal.graph.holds import Holds
 from nbos_kernel.objects.bytecode import code_names
-from nbos_kernel.settings.history import OUTPUT_NAME
-from nbos_kernel.settings.places import is_place
+from nbos_kernel.objects.libraries import library_of
+from nbos_kernel.settings.places import Scope, is_place
 
 # Code that changes an object has a call, an index, an attribute or an augmented assignment.
 _CHANGES = re.compile(r"\w[(\[]|\w\.[^\W\d]|[-+*/|&^@%]=")
@@ -37,51 +44,64 @@ def forget(code: CodeType) -> None:
     _DEFINED.pop(id(code), None)
 
 
-def in_texts(values: Iterable[Any]) -> Iterator[str]:
-    """The names in those texts that may be code, also among the constants of code objects."""
+def _texts(values: Iterable[Any]) -> Iterator[str]:
+    """Those texts that may be code, also among the constants of code objects."""
     for it in values:
         if type(it) is CodeType:
-            yield from in_texts(it.co_consts)
+            yield from _texts(it.co_consts)
         elif type(it) is str and len(it) < _LONGEST and _CHANGES.search(it):
-            yield from _NAME.findall(it)
+            yield it
 
 
-class Callbacks:
-    """Finds the notebook's functions and containers that something else than its variables holds."""
+class Unnamed:
+    """The detours of one cell."""
 
-    def __init__(self, groups: Groups, namespace: dict[str, Any]) -> None:
-        self._groups, self._namespace = groups, namespace
-        self._found: set[str] = set()
-        # The reference counts that a traceback explains.
-        self._explained: dict[str, int] = {}
+    def __init__(self, session: Session) -> None:
+        self._groups, self.holds = session.groups, Holds(session)
+        # The names to which callbacks lead.
+        self.of_callbacks: set[str] = set()
+        self.is_foreign = self._has_modules = False
+        self._names: set[str] = set()
 
-    def names(self, *, after_error: bool) -> set[str]:
-        """The names that they lead to."""
+    def begin(self) -> None:
+        self.of_callbacks, self._names, self.is_foreign, self._has_modules = set(), set(), False, False
+
+    def in_texts(self, plan: Plan, reached: Iterable[str]) -> Iterator[str]:
+        """The names in the texts of the cell and of these members."""
+        values = [*plan.codes, *(it for group in self._groups.of(reached) for it in (group.held, *group.facts.codes))]
+        return (name for text in _texts(values) for name in _NAME.findall(text))
+
+    def before(self, plan: Plan, reached: set[str]) -> set[str]:
+        """The cell is about to run. Gives the further names under which it may call libraries."""
+        self.of_callbacks |= {*self._callbacks(), *self.holds.held(reached)}
+        names = {*self.of_callbacks, *self.in_texts(plan, reached)}
+        self._names |= names
+        for group in self._groups.of(self._groups.closure(names | plan.names, names)):
+            self.is_foreign |= bool(group.pins)
+            self._has_modules |= bool(group.facts.uses)
+            if group.held is NOTHING and not any(map(is_place, group.members)):
+                names.update(*group.facts.calls, filter(None, map(library_of, group.facts.types)))
+        return names
+
+    def widened(self, scope: Scope) -> Scope:
+        """Any setter may also hide in the user's modules, which are read in part, behind an assigned attribute or a computed name."""
+        return replace(scope, foreign=self.is_foreign or self._has_modules or bool(scope.stores) or "getattr" in scope.names)
+
+    def after(self, plan: Plan, reached: list[str]) -> None:
+        self.holds.doubt(reached)
+        if self.is_foreign:
+            self.holds.expose(plan.names | self._names)
+
+    def _callbacks(self) -> set[str]:
+        """The names in the notebook's functions that no variable holds."""
         found = set[str]()
-        for group in [it for it in self._groups.by_key.values() if it.held is NOTHING]:
+        for group in [it for it in self._groups.by_key.values() if it.facts.codes]:
             for code in group.facts.codes:
                 forget(code)
-            name = group.members[0]
-            if group.facts.codes and any(map(is_place, group.members)) or len(group.members) == 1 and self._is_held(name, after_error):
-                found.add(name)
-        self._found = set(found)
+            if any(map(is_place, group.members)):
+                found.add(group.key)
         for function, statement in list(_DEFINED.values()):
             # The count has the argument of this call, and the constants of a statement that some cache keeps.
             if sys.getrefcount(function()) > 1 + (statement() is not None) and (held := function()) is not None:
                 code_names(held, found)
         return found
-
-    def _is_held(self, name: str, after_error: bool) -> bool:
-        # The parts of other objects often refer back to them, and IPython holds outputs.
-        if type(self._namespace.get(name)) not in (FunctionType, list, dict, set) or OUTPUT_NAME.match(name):
-            return False
-        count = _holders(self._namespace, name)
-        self._explained[name] = count if after_error and name not in self._found else min(count, self._explained.get(name, _ALONE))
-        return count > self._explained[name]
-
-
-def _holders(namespace: dict[str, Any], name: str) -> int:
-    return sys.getrefcount(namespace.get(name))
-
-
-_ALONE = _holders({"it": object()}, "it")

@@ -71,12 +71,17 @@ class Glance:
             if not _DEFAULTS.isdisjoint(code.co_names):
                 self._properties += filter(None, (_defaults(it, namespace) for it in statements.chains(code)))
             for it in (namespace.get(name, sys.modules.get(name)) for name in code.co_names):
-                if type(it) is FunctionType:
-                    self._call(it, None, None)
-                elif type(it) is BuiltinFunctionType:
-                    torch_options.meet(it.__name__)
+                if type(it) in (FunctionType, BuiltinFunctionType):
+                    self.may_call([it])
                 elif type(it) not in ATOMS and is_observed(it) and (path := holders.path_of(it)) is not None:
                     self._note(it, path, code, None)
+
+    def may_call(self, functions: Iterable[Any]) -> None:
+        for it in functions:
+            if type(it) is FunctionType:
+                self._call(it, None, None)
+            elif type(it) is BuiltinFunctionType:
+                torch_options.meet(it.__name__)
 
     def enter(self, frame: FrameType) -> None:
         """The statement has come to this function."""

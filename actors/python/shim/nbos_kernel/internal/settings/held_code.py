@@ -28,6 +28,7 @@ class Held(NamedTuple):
     classes: Iterable[type] = ()
     codes: Iterable[CodeType] = ()
     members: Iterable[str] = ()
+    calls: Iterable[tuple[str, str]] = ()
 
 
 class HeldCode:
@@ -45,6 +46,7 @@ class HeldCode:
         for name in sorted(names):
             if type(value := self._namespace.get(name)) not in ATOMS and not is_a(value, ModuleType, FunctionType, type):
                 held = self._held_by(name)
+                self._glance.may_call(holders.attributes(sys.modules.get(home)).get(it) for home, it in held.calls)
                 roots += self._methods(held.classes)
                 roots += [Piece(copy_of(it), self._namespace) for it in dict.fromkeys(held.codes)]
                 # A variable that holds a function of a module is in that module's group.

@@ -95,7 +95,12 @@ class Observer:
         if self._is_new:
             self.used |= self.libraries(list(self._namespace)) - KNOWN
             self._is_new = False
-        self._use(list(self._namespace) if scope.everything else scope.names)
+        self._use(list(self._namespace) if scope.everything else scope.names - scope.far)
+        # A frame of pandas holds objects of pyarrow, which is no reason for a census.
+        self._named |= self.used and self.used & self.libraries(scope.far)
+
+    def is_called(self) -> bool:
+        return not all(map(self._own.is_home, self._named))
 
     def statement(self, code: CodeType) -> None:
         """This statement of a cell is about to run."""

@@ -1,0 +1,152 @@
+"""Finds the groups whose objects something outside the session may hold, such as a callback table in compiled code.
+
+A reference count is *explained* if the group's own objects and the notebook's names account for all of it.
+"""
+
+from __future__ import annotations
+
+import builtins
+import enum
+import gc
+import sys
+import weakref
+from collections import Counter, deque
+from collections.abc import Container, Iterable
+from itertools import chain
+from types import BuiltinFunctionType, CellType, FunctionType, MethodType, ModuleType
+from typing import Any
+
+from nbos_kernel.graph.groups import CLASS_PREFIX, NOTHING, Group, is_class, is_variable
+from nbos_kernel.graph.session import Session
+from nbos_kernel.internal.objects import scanner
+from nbos_kernel.objects.classify import ATOMS, is_a
+from nbos_kernel.settings.modules import is_made_here
+from nbos_kernel.settings.places import is_place
+
+# Counting more references would take longer than most looks.
+_MOST = 1000
+# A look of so many seconds is not worth saving.
+_CHEAP = 0.001
+_SIZED: tuple[Any, ...] = (list, dict, set, deque, tuple, frozenset)
+# These are no tokens, but may lead to one.
+_LINKS = frozenset({tuple, frozenset, MethodType, BuiltinFunctionType})
+_OF_PYTHON = _LINKS.union(_SIZED, (FunctionType, CellType, bytearray))
+
+
+class Hold(enum.IntEnum):
+    FREE = enum.auto()
+    # The counts cannot tell. Libraries refer to their own objects from compiled code, and memory can be reached by its address.
+    UNCLEAR = enum.auto()
+    # A container, a function or an instance of the user has a count that is not explained.
+    HELD = enum.auto()
+
+
+class Holds:
+    def __init__(self, session: Session) -> None:
+        self._session, self._groups = session, session.groups
+        # A verdict lasts until a cell reaches its group.
+        self._verdicts: dict[str, Hold] = {}
+        # The tokens, and the members that are no variables, which a cell with foreign code could reach.
+        self._tokens: set[int] = set()
+        self._members: set[str] = set()
+        # By key, the references that tracebacks may explain.
+        self._of_errors: dict[str, int] = {}
+        self._were_held: set[str] = set()
+
+    def held(self, reached: Container[str]) -> set[str]:
+        """The keys of the groups that any code may change. This is asked before the cell, because a library may let go after its call."""
+        known, self._verdicts, named = self._verdicts, {}, None
+        has_failed = not self._session.shell.last_execution_succeeded
+        for key, group in list(self._groups.by_key.items()):
+            if group.held is NOTHING and (key not in reached or has_failed) and key not in self._groups.unreached:
+                if key not in known:
+                    known[key] = self._judge(group, named := named or self._named())
+                self._verdicts[key] = known[key]
+        self._were_held = {key for key, it in self._verdicts.items() if it is Hold.HELD}
+        return self._were_held
+
+    def exposed(self) -> set[str]:
+        """The keys of the further groups that foreign code may change, because earlier foreign code could reach them."""
+        groups = self._groups
+        # An object may have become a node of a heap.
+        self._tokens.update(scanner.tokens_at([it for it in self._tokens.difference(groups.owner) if it > 0]))
+        self._tokens &= groups.owner.keys()
+        self._members &= groups.by_member.keys()
+        keys = {it.key for it in chain(map(groups.owner.__getitem__, self._tokens), map(groups.by_member.__getitem__, self._members))}
+        return {it for it in keys if self._verdicts.get(it) is not Hold.FREE} - groups.unreached
+
+    def doubt(self, members: Iterable[str]) -> None:
+        """Code has run that could reach these members."""
+        for group in self._groups.of(members):
+            self._verdicts.pop(group.key, None)
+
+    def expose(self, names: Iterable[str]) -> None:
+        """A cell with these names has run foreign code."""
+        for group in self._groups.of(self._groups.closure(names, set())):
+            self._tokens.update(group.facts.tokens)
+            self._members.update(it for it in group.members if not is_variable(it))
+
+    def _named(self) -> Counter[int]:
+        """The references of variables, and those that IPython has to outputs."""
+        shell = self._session.shell
+        tables = [shell.user_ns, shell.user_ns_hidden, shell.history_manager.output_hist, vars(shell.displayhook), vars(builtins)]
+        tables += getattr(shell.last_execution_result, "__dict__", {}), self._session.bindings.passed
+        return Counter(map(id, chain.from_iterable(list(it.values()) for it in tables)))
+
+    def _judge(self, group: Group, named: Counter[int]) -> Hold:
+        facts = group.facts
+        if any(map(is_place, group.members)):
+            return Hold.UNCLEAR
+        is_large = len(facts.tokens) > _MOST or (facts.nodes or facts.cuts) and group.flat is None
+        if is_large or (counted := self._count(group)) is None:
+            # The parts of other objects often refer back to them.
+            space, name = self._session.namespace, group.key
+            is_lone = len(group.members) == 1 and type(space.get(name)) in (FunctionType, list, dict, set)
+            return self._by_surplus(name, is_lone and _references(space, name) + 1 - _OF_COUNT - named[id(space[name])]) or Hold.UNCLEAR
+        objects, inner, own = counted
+        tokens = set(facts.tokens)
+        is_clear = len(group.names) == len(group.members) and not (facts.arrays or facts.addresses)
+        is_clear &= max(tokens.difference(objects), default=0) <= 0
+        of_user = 0
+        for key in objects:
+            if key in tokens or not tokens.isdisjoint(map(id, gc.get_referents(objects[key]))):
+                surplus = max(0, _references(objects, key) - _OF_COUNT - inner[key] - named[key])
+                of_user += surplus if key in own else 0
+                is_clear &= not surplus and not weakref.getweakrefcount(objects[key])
+        return self._by_surplus(group.key, of_user) or (Hold.FREE if is_clear else Hold.UNCLEAR)
+
+    def _by_surplus(self, key: str, surplus: int) -> Hold | None:
+        """The frames of a traceback hold their arguments for long, which must not make each cell wait for a large variable."""
+        is_excused = not self._session.shell.last_execution_succeeded and key not in self._were_held
+        is_excused = is_excused and sum(it.cost for it in self._groups.of(self._groups.closure([key], set()))) > _CHEAP
+        if is_excused or surplus < self._of_errors.get(key, 0):
+            self._of_errors[key] = surplus
+        return Hold.HELD if surplus > self._of_errors.get(key, 0) else None
+
+    def _count(self, group: Group) -> tuple[dict[int, Any], Counter[int], set[int]] | None:
+        """The group's objects, their references to each other, and those that lie in no object of a library. None if they are too many."""
+        classes = [group.facts.classes.get(it.removeprefix(CLASS_PREFIX)) for it in group.members if is_class(it)]
+        attributes = [it for cls in classes if cls is not None for it in list(vars(cls).values())]
+        work = [(it, True) for it in (*map(self._session.namespace.get, group.names), *attributes)]
+        objects, inner, own, tokens = dict[int, Any](), Counter(map(id, attributes)), set[int](), set(group.facts.tokens)
+        for it, is_own in work:
+            if id(it) in objects or is_a(it, type, ModuleType) or (id(it) not in tokens and type(it) not in _LINKS):
+                continue
+            objects[id(it)] = it
+            if is_own := is_own and (type(it) in _OF_PYTHON or is_made_here(type(it))):
+                own.add(id(it))
+            if group.flat is not None:
+                break
+            if len(work) + sum(cls.__len__(it) for cls in _SIZED if is_a(it, cls)) > _MOST:
+                return None
+            below = [part for part in gc.get_referents(it) if type(part) not in ATOMS]
+            inner.update(map(id, below))
+            work += [(part, is_own) for part in below]
+        return objects, inner, own
+
+
+def _references(objects: dict[Any, Any], key: Any) -> int:
+    return sys.getrefcount(objects[key])
+
+
+_OF_COUNT = _references({0: object()}, 0)

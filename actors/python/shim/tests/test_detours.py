@@ -1,0 +1,160 @@
+"""A cell's changes are safe at its reply, also if its code names neither the variable nor the library."""
+
+from __future__ import annotations
+
+import pytest
+from beside import with_library
+from moving import moving
+
+# The import turns off the idle pass and the cheap look at everything, which would find any change.
+LIBRARY = """
+import ctypes, queue, weakref
+from nbos_kernel.graph import capture, scrub
+capture.FULL_PASS = capture._SHARE = 0
+scrub.Scrub._later = lambda *_: None
+_kept, _watched, level = queue.SimpleQueue(), weakref.WeakSet(), 0
+def keep(it): _kept.put(it)
+def watch(it): _watched.add(it)
+def call(): _kept.get()()
+def write(): _kept.get()[0] = 7
+def poke(): ctypes.c_double.from_address(_kept.get()).value = 7
+def notify(): [it() for it in _watched]
+def make():
+    keep(it := [0])
+    return it
+def set_level(new):
+    global level
+    level = new
+class Tool:
+    def use(self, new): set_level(new)
+    def fire(self): call()
+"""
+COUNTER = "class Counter:\n    n = 0\n    def __call__(self, *_): self.n = 7"
+ROWS = "it = [[0] for _ in range(20_000)]"
+# Each entry has the cells, and an expression that only the last of them makes 7.
+HELD = {
+    "instance": ("it = Counter(); lib.keep(it)", "lib.call()", "it.n"),
+    "method": ("it = Counter(); lib.keep(it.__call__)", "lib.call()", "it.n"),
+    "two names": ("it = also = [0]; lib.keep(it)", "lib.write()", "it[0]"),
+    "shown": ("it = [0]; lib.keep(it); it", "lib.write()", "it[0]"),
+    "part": ("it = {'a': ([0],)}; lib.keep(it['a'][0])", "lib.write()", "it['a'][0][0]"),
+    "attribute": ("it = Counter(); it.log = [0]; lib.keep(it.log)", "lib.write()", "it.log[0]"),
+    "class attribute": ("Counter.log = [0]; lib.keep(Counter.log)", "lib.write()", "Counter.log[0]"),
+    "class": ("class It:\n    n = 0\n    def __init__(self): It.n = 7\nlib.keep(It)", "lib.call()", "It.n"),
+    "instance without a name": ("it = [0]\nclass Step:\n    def __call__(self): it[0] = 7\nlib.keep(Step())", "lib.call()", "it[0]"),
+    "result": ("it = {'a': lib.make()}", "lib.write()", "it['a'][0]"),
+    "weak": ("it = Counter(); lib.watch(it)", "lib.notify()", "it.n"),
+    "row": (ROWS, "lib.keep(it[15_000])", "lib.write()", "it[15_000][0]"),
+    "renamed": (ROWS, "lib.keep(it[15_000])", "other = it[::-1]; del it", "lib.write()", "other[4999][0]"),
+    "joined": (ROWS, "row = lib.make()", "it.append(row); del row", "lib.write()", "it[-1][0]"),
+    "array": ("import numpy as np; it = np.zeros(1_000_000); lib.keep(it[5:])", "lib.write()", "it[5]"),
+    "address": ("import numpy as np; it = np.zeros(9); lib.keep(it.__array_interface__['data'][0])", "lib.poke()", "it[0]"),
+    "after an error": ("it = Counter(); lib.keep(it); 1 / 0", "lib.call()", "it.n"),
+    "tool in a list": (ROWS, "lib.keep(lambda row=it[15_000]: row.insert(0, 7)); tools = [lib.Tool()]", "tools[0].fire()", "it[15_000][0]"),
+    "sqlite": (
+        "import sqlite3; db = sqlite3.connect(''); it = Counter(); db.create_function('f', 0, it)",
+        "db.execute('select f()');",
+        "it.n",
+    ),
+    "finalizer": ("import weakref; it, end = Counter(), Counter(); weakref.finalize(end, it);", "del end", "it.n"),
+    "codec": ("import codecs; it = Counter(); codecs.register(it)", "try: 'a'.encode('no')\nexcept LookupError: pass", "it.n"),
+    "audit hook": ("it = {'a': {}}; sys.addaudithook(it['a'].__setitem__)", "sys.audit('mine', 7)", "it['a']['mine'][0]"),
+    "gradient": (
+        "import torch; it = Counter(); h = torch.ones(1, requires_grad=True) * 2; h.register_hook(it); loss = h.sum(); del h",
+        "loss.backward()",
+        "it.n",
+    ),
+    "closure": (
+        "def make():\n    n = 0\n    def up(): nonlocal n; n = 7\n    lib.keep(up)\n    return lambda: n\nit = make()",
+        "lib.call()",
+        "it()",
+    ),
+    "generator": ("it = [0]; lib.keep((row.insert(0, 7) for row in [it]).__next__)", "lib.call()", "it[0]"),
+    "attributes": ("it = Counter(); lib.keep(vars(it))", "lib.write()", "vars(it)[0]"),
+    "buffer": ("it = bytearray(9); lib.keep(memoryview(it))", "lib.write()", "it[0]"),
+    "series": ("import pandas as pd; it = pd.Series([0]); lib.keep(it.iloc)", "lib.write()", "it[0]"),
+    "tensor": ("import torch; it = torch.nn.Linear(1, 1); lib.keep(it.bias.data)", "lib.write()", "it.bias.item()"),
+    "twice": ("it = Counter(); lib.keep(it); lib.keep(it)", "lib.call()", "it.n = 0", "lib.call()", "it.n"),
+    "library in a function": (ROWS, "lib.keep(it[9])\ndef run():\n    from lib import write\n    write()\ndel lib", "run()", "it[9][0]"),
+    "writer": ("import csv, io; it = io.StringIO(); out = csv.writer(it)", "out.writerow([7]);", "it.getvalue()"),
+    "fork": ("it = Counter(); os.register_at_fork(before=it)", "os.fork() or os._exit(0);", "it.n"),
+    "own module": ("open('mine.py', 'w').write('log = [0]'); import mine; lib.keep(mine.log)", "lib.write()", "mine.log[0]"),
+    "plain cell": ("it = {}; sys.addaudithook(it.__setitem__)", "it.clear()", "print(id(0))", "7 * ('builtins.id' in it)"),
+}
+# The manual names this limit: a known library holds a part of a variable that is too large to count.
+LATE = {
+    "row in sqlite": (
+        ROWS,
+        "import sqlite3; db = sqlite3.connect(''); db.create_function('f', 1, it[9].append)",
+        "db.execute('select f(7)');",
+        "it[9][-1]",
+    ),
+    "row in a finalizer": (ROWS, "import weakref; end = Counter(); weakref.finalize(end, it[9].append, 7);", "del end", "it[9][-1]"),
+    "row in a hook": (ROWS, "os.register_at_fork(before=lambda row=it[9]: row.append(7))", "os.fork() or os._exit(0);", "it[9][-1]"),
+}
+UMASK = "os.umask(0)"
+SETTINGS = {
+    "list": ("steps = [lib.set_level]", "steps[0](7)", "lib.level"),
+    "long list": ("steps = [{'do': lib.set_level} for _ in range(2000)]", "steps[5]['do'](7)", "lib.level"),
+    "partial": ("import functools; step = functools.partial(lib.set_level, 7)", "step()", "lib.level"),
+    "object": ("tools = {'a': lib.Tool()}", "tools['a'].use(7)", "lib.level"),
+    "module": ("tools = [lib]", "tools[0].set_level(7)", "lib.level"),
+    "attribute of a module": ("tools = [lib]", "tools[0].level = 7", "lib.level"),
+    "setter in a closure": ("step = (lambda do: lambda: do(7))(lib.set_level)", "step()", "lib.level"),
+    "text": ("import cProfile", "cProfile.run('lib.set_level(7)')", "lib.level"),
+    "builtin": ("steps = [os.umask]", "steps[0](7);", UMASK),
+    "builtin in a class": ("Counter.do = os.umask; it = Counter()", "it.do(7);", UMASK),
+    "builtin in a text": ("import cProfile", "cProfile.run('os.umask(7)')", UMASK),
+    "builtin in a callback": ("lib.keep(lambda: os.umask(7))", "lib.call()", UMASK),
+    "builtin that a library holds": ("import functools; lib.keep(functools.partial(os.umask, 7))", "lib.call()", UMASK),
+    "environment": ("tables = [os.environ]", "tables[0]['N'] = '7'", "os.environ.get('N', 0)"),
+    "signal": ("import signal; steps = [signal.signal]; f = lambda *_: 7", "steps[0](10, f);", "signal.getsignal(10)()"),
+    "calendar": ("import calendar; steps = [calendar.setfirstweekday]", "steps[0](6)", "calendar.firstweekday() + 1"),
+    "mimetypes": ("import mimetypes; steps = [mimetypes.add_type]", "steps[0]('7', '.my')", "mimetypes.guess_type('a.my')[0]"),
+    "logging": ("import logging; steps = [logging.getLogger('a').setLevel]", "steps[0](7)", "logging.getLogger('a').level"),
+    "numpy": ("import numpy as np; steps = [np.set_printoptions]", "steps[0](precision=7)", "np.get_printoptions()['precision']"),
+    "seed": ("import numpy as np; steps = [np.random.seed]", "steps[0](7)", "np.random.get_state()[1][0]"),
+    "pandas": ("import pandas as pd; steps = [pd.set_option]", "steps[0]('display.max_rows', 7)", "pd.options.display.max_rows"),
+    "matplotlib": ("import matplotlib as m; steps = [m.rc]", "steps[0]('font', size=7)", "m.rcParams['font.size']"),
+    "torch": ("import torch; steps = [torch.set_num_threads]", "steps[0](7)", "torch.get_num_threads()"),
+    "patch": ("import math; modules = [math]", "for it in modules: it.erf = lambda _: 7", "math.erf(0)"),
+    "class in a list": ("tools = [lib.Tool]", "tools[0]().use(7)", "lib.level"),
+    "default": ("def step(do=lib.set_level): do(7)", "step()", "lib.level"),
+    "output": ("[lib.set_level]", "_[0](7)", "lib.level"),
+    "options in a list": ("import pandas as pd; parts = [pd.options.display]", "parts[0].max_rows = 7", "pd.options.display.max_rows"),
+    "table in a list": ("import matplotlib as m; parts = [m.rcParams]", "parts[0]['font.size'] = 7", "m.rcParams['font.size']"),
+    "name as a text": ("name = 'uma' + 'sk'", "getattr(os, name)(7);", UMASK),
+    "rare setter": ("import gettext; steps = [gettext.textdomain]", "steps[0]('7');", "gettext.textdomain()"),
+    "kept result": (
+        "open('mine.py', 'w').write('import json, os\\nclass E(json.JSONEncoder):\\n def default(s, o): old = os.umask(7)')",
+        "import json, mine",
+        "json.dumps(1j, cls=mine.E);",
+        UMASK,
+    ),
+}
+CASES = HELD | SETTINGS
+QUICK = ("method", "row", "list", "builtin")
+
+
+@pytest.mark.parametrize("name", [it if it in QUICK else pytest.param(it, marks=pytest.mark.heavy) for it in CASES])
+def test_a_change_on_a_detour_survives_a_crash_at_the_reply(tmp_path, name):
+    *before, cell, value = CASES[name]
+    if "import torch" in before[0]:
+        pytest.importorskip("torch")
+    with moving() as session:
+        session.run(with_library(tmp_path, LIBRARY) + ", os", COUNTER)
+        for it in before:
+            assert (session.attempt(it).status == "error") == ("1 / 0" in it)
+        session.run("os.getcwd();", cell)
+        session.crash()
+        assert session.run(f"print(int({value}))") == "7"
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("name", LATE)
+def test_a_change_that_is_found_late_survives_a_planned_move(tmp_path, name):
+    *cells, value = LATE[name]
+    with moving() as session:
+        session.run(with_library(tmp_path, LIBRARY) + ", os", COUNTER, *cells)
+        session.move()
+        assert session.run(f"print({value})") == "7"
