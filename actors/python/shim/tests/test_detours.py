@@ -47,6 +47,11 @@ HELD = {
     "row": (ROWS, "lib.keep(it[15_000])", "lib.write()", "it[15_000][0]"),
     "renamed": (ROWS, "lib.keep(it[15_000])", "other = it[::-1]; del it", "lib.write()", "other[4999][0]"),
     "joined": (ROWS, "row = lib.make()", "it.append(row); del row", "lib.write()", "it[-1][0]"),
+    "row in a tuple": ("it = [(at, [0]) for at in range(20_000)]; lib.keep(it[9][1])", "lib.write()", "it[9][1][0]"),
+    "shared row": (ROWS, "part, row = it[::3], it[9]; lib.keep(row)", "lib.write()", "part[3][0]"),
+    "weak row": ("it = [Counter() for _ in range(20_000)]; lib.watch(it[9])", "lib.notify()", "it[9].n"),
+    "attributes of a row": ("it = [Counter() for _ in range(20_000)]; lib.keep(vars(it[9]))", "lib.write()", "vars(it[9])[0]"),
+    "row after a count": (ROWS, "lib.set_level(len(it))", "lib.notify()", "lib.keep(it[9])", "lib.notify()", "lib.write()", "it[9][0]"),
     "array": ("import numpy as np; it = np.zeros(1_000_000); lib.keep(it[5:])", "lib.write()", "it[5]"),
     "address": ("import numpy as np; it = np.zeros(9); lib.keep(it.__array_interface__['data'][0])", "lib.poke()", "it[0]"),
     "after an error": ("it = Counter(); lib.keep(it); 1 / 0", "lib.call()", "it.n"),
@@ -158,3 +163,13 @@ def test_a_change_that_is_found_late_survives_a_planned_move(tmp_path, name):
         session.run(with_library(tmp_path, LIBRARY) + ", os", COUNTER, *cells)
         session.move()
         assert session.run(f"print({value})") == "7"
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("row", ["{'a': (1, 2), 'b': [at]}", "Counter()", "(at, {at}, datetime.date.today())", "collections.Counter('ab')"])
+def test_records_that_a_library_has_let_go_are_left_alone(tmp_path, row):
+    with moving() as session:
+        session.run(with_library(tmp_path, LIBRARY) + ", collections, datetime", COUNTER, f"rows = [{row} for at in range(20_000)]")
+        session.run("rows2, rows3 = rows[::-2], rows[5]", "rows[7]", "lib.set_level(len(rows))")
+        assert "rows" not in session.run("lib.notify()", "%nbos why")
+        assert "rows" in session.run("lib.keep(rows[9])", "lib.notify()", "%nbos why")

@@ -4,6 +4,7 @@ use std::mem::take;
 use std::ops::Range;
 use std::sync::{LazyLock, Mutex};
 
+use super::counts::unexplained;
 use super::encode::{Encoder, NODES};
 use super::fingerprint::{Fingerprint, addresses};
 use super::memory::{Map, Push};
@@ -59,6 +60,7 @@ pub(super) fn serve(request: Object) -> Result<Owned> {
             return list(integers(argument).filter_map(|it| Some(split(numbers.near(it as usize)?).0)));
         }
         (b"addresses", _) => return addresses(argument, request.list_item(2)?.class(), request.list_item(3)?.class()),
+        (b"unexplained", None) => return unexplained(request),
         (b"fingerprint", None) => {
             let mut fingerprint = Fingerprint::new(&state.numbers, Reader::new(argument)?)?;
             fingerprint.counts = index(request.list_item(5)?)? != 0;

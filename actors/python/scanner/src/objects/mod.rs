@@ -6,6 +6,7 @@
 mod arrays;
 mod atoms;
 mod calls;
+mod counts;
 mod encode;
 mod fingerprint;
 mod memory;

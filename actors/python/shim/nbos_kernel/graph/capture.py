@@ -153,6 +153,8 @@ class Capture:
         if self._everything() or not self._plain.so_far:
             self._beyond |= self._unnamed.before(self._plan, self._before)
             session.places.before(self._scope())
+            if self._unnamed.is_foreign or session.libraries.is_called():
+                self._unnamed.holds.clear(self._before)
         if session.groups.unknown:
             session.learn_those(session.groups.by_member if session.groups.cost < LEARN and not self.narrow else self._before)
         FILLING.touched(goes_on=self._beside_cells)

@@ -116,7 +116,8 @@ class Traits(Setting):
         self._find_parts()
         changes: dict[Key, Any] = {}
         for name, part in self._parts.items():
-            values = values_of(part)
+            # A copy of the other traits would keep outputs alive, and compare them.
+            values = {trait: value for trait, value in values_of(part).items() if trait not in _NOT_OURS}
             seen = self._seen.get(name)
             if seen is None or seen[0] != values:
                 seen = self._seen[name] = ({trait: _copy(value) for trait, value in values.items()}, self._changes(name, part))

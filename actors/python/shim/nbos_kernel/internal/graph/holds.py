@@ -12,19 +12,25 @@ import sys
 import weakref
 from collections import Counter, deque
 from collections.abc import Container, Iterable
+from contextlib import suppress
 from itertools import chain
 from types import BuiltinFunctionType, CellType, FunctionType, MethodType, ModuleType
 from typing import Any
 
 from nbos_kernel.graph.groups import CLASS_PREFIX, NOTHING, Group, is_class, is_variable
 from nbos_kernel.graph.session import Session
-from nbos_kernel.internal.objects import scanner
+from nbos_kernel.internal.objects import layouts, scanner
+from nbos_kernel.internal.objects.layouts import Sort
 from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.settings.modules import is_made_here
 from nbos_kernel.settings.places import is_place
 
 # Counting more references would take longer than most looks.
 _MOST = 1000
+# The scanner begins its count again for each new class.
+_MOST_CLASSES = 12
+# A count takes about as long as so many looks. A heap with more nodes has these looks first, because a cell may soon reach it again.
+_LOOKS_A_COUNT, _LARGE_HEAP = 3, 250_000
 # A look of so many seconds is not worth saving.
 _CHEAP = 0.001
 _SIZED: tuple[Any, ...] = (list, dict, set, deque, tuple, frozenset)
@@ -41,6 +47,16 @@ class Hold(enum.IntEnum):
     HELD = enum.auto()
 
 
+class Role(enum.IntEnum):
+    """The part of a class's instances in the scanner's count (``counts.rs``)."""
+
+    LEAF = 0
+    FROZEN = 1
+    # A weak reference can lead to it.
+    WATCHABLE = 2
+    MUTABLE = 3
+
+
 class Holds:
     def __init__(self, session: Session) -> None:
         self._session, self._groups = session, session.groups
@@ -49,6 +65,8 @@ class Holds:
         # The tokens, and the members that are no variables, which a cell with foreign code could reach.
         self._tokens: set[int] = set()
         self._members: set[str] = set()
+        # By key, the looks that foreign code has caused since then.
+        self._looks = Counter[str]()
         # By key, the references that tracebacks may explain.
         self._of_errors: dict[str, int] = {}
         self._were_held: set[str] = set()
@@ -60,7 +78,7 @@ class Holds:
         for key, group in list(self._groups.by_key.items()):
             if group.held is NOTHING and (key not in reached or has_failed) and key not in self._groups.unreached:
                 if key not in known:
-                    known[key] = self._judge(group, named := named or self._named())
+                    known[key] = self._judge(group, named := named or Counter(map(id, self._named())))
                 self._verdicts[key] = known[key]
         self._were_held = {key for key, it in self._verdicts.items() if it is Hold.HELD}
         return self._were_held
@@ -75,6 +93,18 @@ class Holds:
         keys = {it.key for it in chain(map(groups.owner.__getitem__, self._tokens), map(groups.by_member.__getitem__, self._members))}
         return {it for it in keys if self._verdicts.get(it) is not Hold.FREE} - groups.unreached
 
+    def clear(self, reached: set[str]) -> None:
+        """Foreign code is about to run. One count of a heap spares all further looks."""
+        for group in self._groups.of(self.exposed() - reached):
+            is_due = self._looks[group.key] == (_LOOKS_A_COUNT if group.facts.nodes > _LARGE_HEAP else 0)
+            self._looks[group.key] += 1
+            if is_due and group.facts.nodes and len(group.names) == len(group.members):
+                # The scanner begins with the last root. The oldest variable most likely has its items in the order of memory.
+                names = set(group.names)
+                roots = [it for name, it in list(self._session.namespace.items())[::-1] if name in names]
+                if _is_explained(roots, self._named()):
+                    self._tokens.difference_update(group.facts.tokens)
+
     def doubt(self, members: Iterable[str]) -> None:
         """Code has run that could reach these members."""
         for group in self._groups.of(members):
@@ -84,14 +114,15 @@ class Holds:
         """A cell with these names has run foreign code."""
         for group in self._groups.of(self._groups.closure(names, set())):
             self._tokens.update(group.facts.tokens)
+            del self._looks[group.key]
             self._members.update(it for it in group.members if not is_variable(it))
 
-    def _named(self) -> Counter[int]:
+    def _named(self) -> list[Any]:
         """The references of variables, and those that IPython has to outputs."""
         shell = self._session.shell
         tables = [shell.user_ns, shell.user_ns_hidden, shell.history_manager.output_hist, vars(shell.displayhook), vars(builtins)]
         tables += getattr(shell.last_execution_result, "__dict__", {}), self._session.bindings.passed
-        return Counter(map(id, chain.from_iterable(list(it.values()) for it in tables)))
+        return list(chain.from_iterable(list(it.values()) for it in tables))
 
     def _judge(self, group: Group, named: Counter[int]) -> Hold:
         facts = group.facts
@@ -143,6 +174,23 @@ class Holds:
             inner.update(map(id, below))
             work += [(part, is_own) for part in below]
         return objects, inner, own
+
+
+def _is_explained(roots: list[Any], named: list[Any]) -> bool:
+    """Whether these are plain objects to which only they themselves and the named references lead."""
+    roles = dict.fromkeys(map(id, ATOMS), Role.LEAF) | {id(list): Role.MUTABLE, id(dict): Role.MUTABLE, id(tuple): Role.FROZEN}
+    with suppress(scanner.Refused, MemoryError):
+        for _ in range(_MOST_CLASSES):
+            found = scanner.call(b"unexplained", roots, named, list(roles), list(roles.values()), weakref.getweakrefcount)
+            if type(found) is int:
+                return found == 0
+            if issubclass(found, type) or (sort := layouts.to_copy(found).sort) is Sort.VALUE:
+                roles[id(found)] = Role.LEAF
+            elif Sort.INSTANCE <= sort <= Sort.ORDERED:
+                roles[id(found)] = Role.WATCHABLE
+            else:
+                break
+    return False
 
 
 def _references(objects: dict[Any, Any], key: Any) -> int:
