@@ -1,6 +1,7 @@
 """An object ends in the statement that lets it go, as in a plain kernel."""
 
 import pytest
+from beside import CRASH, check_beside_plain
 from moving import moving
 
 SETUP = """
@@ -63,3 +64,9 @@ def test_the_memory_of_a_large_value_is_free_at_once(session, value):
     session.run(f"tracemalloc.start(); large = {value}")
     freed = "before = tracemalloc.get_traced_memory()[0]; del large; print(before - tracemalloc.get_traced_memory()[0]); tracemalloc.stop()"
     assert int(session.run(freed)) > 7 << 20
+
+
+@pytest.mark.parametrize("later", [[], ["[1]", "[2]"]])
+def test_an_output_ends_when_ipython_lets_it_go(later):
+    shown = ["import weakref, numpy as np; a = np.arange(3); w = weakref.ref(a)", "a", *later, "get_ipython();"]
+    check_beside_plain([*shown, "%xdel a\nprint(w())", "_ = [3]", CRASH, "print(w(), _)"])

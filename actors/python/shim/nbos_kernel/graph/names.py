@@ -81,9 +81,10 @@ class Bindings:
             if ids.get(name) == id(value):
                 current.add(name)
             elif (value is not None and self._passed.get(name) is value) or not self._is_variable(name, value):
-                self._passed[name] = value
+                # An output has to end when IPython lets it go.
+                self._passed[name] = None if name in ("_", "__", "___") and type(value) is not str else value
                 current.discard(name)
-                if value is None:
+                if self._passed[name] is None:
                     doubtful.add(name)
             else:
                 self._passed.pop(name, None)
