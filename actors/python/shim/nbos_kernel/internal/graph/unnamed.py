@@ -45,7 +45,7 @@ def forget(code: CodeType) -> None:
 
 
 def _texts(values: Iterable[Any]) -> Iterator[str]:
-    """Those texts that may be code, also among the constants of code objects."""
+    """A text counts if it may be code, also among the constants of a code object."""
     for it in values:
         if type(it) is CodeType:
             yield from _texts(it.co_consts)
