@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from beside import with_library
+from beside import CRASH, MOVE, check_beside_plain, with_library
 from moving import moving
 
 # The import turns off the idle pass and the cheap look at everything, which would find any change.
@@ -85,9 +85,6 @@ HELD = {
     "fork": ("it = Counter(); os.register_at_fork(before=it)", "os.fork() or os._exit(0);", "it.n"),
     "own module": ("open('mine.py', 'w').write('log = [0]'); import mine; lib.keep(mine.log)", "lib.write()", "mine.log[0]"),
     "plain cell": ("it = {}; sys.addaudithook(it.__setitem__)", "it.clear()", "print(id(0))", "7 * ('builtins.id' in it)"),
-}
-# The manual names this limit: a known library holds a part of a variable that is too large to count.
-LATE = {
     "row in sqlite": (
         ROWS,
         "import sqlite3; db = sqlite3.connect(''); db.create_function('f', 1, it[9].append)",
@@ -97,6 +94,25 @@ LATE = {
     "row in a finalizer": (ROWS, "import weakref; end = Counter(); weakref.finalize(end, it[9].append, 7);", "del end", "it[9][-1]"),
     "row in a hook": (ROWS, "os.register_at_fork(before=lambda row=it[9]: row.append(7))", "os.fork() or os._exit(0);", "it[9][-1]"),
 }
+# Each entry has a cell that gives CALLBACK to Python, and one that makes Python call it.
+LOOP = "import asyncio; asyncio.get_running_loop()"
+OF_PROCESS = {
+    "finalize": ("from weakref import finalize as last; end = Counter(); last(end, CALLBACK);", "end = None"),
+    "Finalize": ("import multiprocessing.util as util; end = Counter(); util.Finalize(end, CALLBACK);", "del end"),
+    "register_at_fork": ("def set_up(): os.register_at_fork(before=CALLBACK)\nset_up()", "os.fork() or os._exit(0);"),
+    "addaudithook": ("sys.addaudithook(lambda event, args, do=CALLBACK: args == (12345,) and do())", "sys.audit('mine', 12345)"),
+    "setprofile": ("sys.setprofile(lambda frame, event, arg, do=CALLBACK: arg is oct and do())", "oct(1);"),
+    "set_exception_handler": (f"{LOOP}.set_exception_handler(CALLBACK)", f"{LOOP}.call_exception_handler({{}})"),
+}
+OF_OBJECTS = {
+    "trace": ("import sqlite3; db = sqlite3.connect(''); db.set_trace_callback(CALLBACK)", "db.execute('select 1');"),
+    "autograd": (HELD["gradient"][0].replace("it = Counter(); ", "").replace("(it)", "(CALLBACK)"), "loss.backward()"),
+}
+ARRAY = "import numpy as np; it = np.zeros((20, 9000))"
+for keeper, (give, call) in (OF_PROCESS | OF_OBJECTS).items():
+    for part, data in ("row", ROWS), ("array", ARRAY):
+        cell = give.replace("CALLBACK", "(lambda *_, row=it[9]: row.__setitem__(0, 7))")
+        HELD[f"{part} by {keeper}"] = data, cell, "assert it[9][0] == 0", call, "it[9][0]"
 UMASK = "os.umask(0)"
 SETTINGS = {
     "list": ("steps = [lib.set_level]", "steps[0](7)", "lib.level"),
@@ -138,13 +154,13 @@ SETTINGS = {
     ),
 }
 CASES = HELD | SETTINGS
-QUICK = ("method", "row", "list", "builtin")
+QUICK = ("method", "row", "list", "builtin", "array by finalize")
 
 
 @pytest.mark.parametrize("name", [it if it in QUICK else pytest.param(it, marks=pytest.mark.heavy) for it in CASES])
 def test_a_change_on_a_detour_survives_a_crash_at_the_reply(tmp_path, name):
     *before, cell, value = CASES[name]
-    if "import torch" in before[0]:
+    if "import torch" in "".join(before):
         pytest.importorskip("torch")
     with moving() as session:
         session.run(with_library(tmp_path, LIBRARY) + ", os", COUNTER)
@@ -156,13 +172,38 @@ def test_a_change_on_a_detour_survives_a_crash_at_the_reply(tmp_path, name):
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize("name", LATE)
-def test_a_change_that_is_found_late_survives_a_planned_move(tmp_path, name):
-    *cells, value = LATE[name]
+@pytest.mark.parametrize("change", [MOVE, CRASH])
+@pytest.mark.parametrize("keeper", OF_PROCESS)
+def test_only_the_first_cell_in_another_process_hears_of_a_callback_that_stayed(keeper, change):
     with moving() as session:
-        session.run(with_library(tmp_path, LIBRARY) + ", os", COUNTER, *cells)
-        session.move()
-        assert session.run(f"print({value})") == "7"
+        session.run("import os, sys", COUNTER, OF_PROCESS[keeper][0].replace("CALLBACK", "Counter()"), "1")
+        assert session.notices == session.pinned() == []
+        change(session)
+        session.run("1")
+        [notice] = session.notices
+        assert "NB0421" in notice and f"to {keeper}()" in notice
+        session.run("os.getcwd()")
+        session.crash()
+        session.run("1")
+        assert session.notices == [notice]
+
+
+@pytest.mark.heavy
+def test_callbacks_that_have_ended_or_travel_get_no_notice():
+    made = "a, b, log = Counter(), Counter(), []; kept = weakref.finalize(a, log.append, 1); weakref.finalize(b, log.append, 2);"
+    cells = ["import sys, tempfile, weakref; folder = tempfile.TemporaryDirectory()", COUNTER, made, "sys.setprofile(Counter())"]
+    check_beside_plain([*cells, "del b; sys.setprofile(None)", MOVE, "del a; folder.cleanup(); log"])
+
+
+@pytest.mark.parametrize("hook", ["set_trace_callback({})", "set_progress_handler({}, 1)"])
+def test_a_hook_of_sqlite_hears_only_the_queries_of_the_notebook(hook):
+    with moving(NBOS_CHECK="on") as session:
+        session.run("import sqlite3; db = sqlite3.connect(''); rows = db.execute('select 1'); log = []")
+        session.run("db." + hook.format("lambda *it: log.append(it)"), "db, rows;")
+        assert session.run("log") == "[]"
+        assert "db" in session.pinned()
+        session.run("db." + hook.format(None))
+        assert "db" not in session.pinned()
 
 
 @pytest.mark.heavy

@@ -28,6 +28,7 @@ LIBRARY = Library(
         "inspect": "_ParameterKind",
         "logging": "_addHandlerRef _handlerList _handlers _levelToName _nameToLevel _startTime _warnings_showwarning Manager._clear_cache",
         "multiprocessing.process": "_children",
+        "multiprocessing.util": "_finalizer_registry",
         "os": "environ._data",
         "pickle": "_Unpickler",
         "subprocess": "Popen._execute_child",
@@ -66,6 +67,10 @@ def is_protocol(cls: type) -> bool | None:
 
 def finalizers() -> list[Any]:
     return list(weakref.finalize._registry)  # type: ignore[attr-defined]
+
+
+def finalizers_of_multiprocessing() -> list[Any]:
+    return list(getattr(sys.modules.get("multiprocessing.util"), "_finalizer_registry", {}).values())
 
 
 def target_of(thread: threading.Thread) -> Any:

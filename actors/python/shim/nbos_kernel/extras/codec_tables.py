@@ -12,6 +12,7 @@ import gc
 from typing import Any
 
 from nbos_kernel.objects.pins import Placeholder
+from nbos_kernel.settings.hooks import is_own_callback
 from nbos_kernel.settings.modules import is_of_notebook
 from nbos_kernel.settings.places import PLACE_PREFIX, Scope
 from nbos_kernel.settings.setting import RARE, Setting
@@ -37,7 +38,7 @@ class Errors(_Table):
             strict = codecs.lookup_error("strict")
             tables = [it for it in _referrers(strict) if type(it) is dict and it.get("strict") is strict and "backslashreplace" in it]
             self._table = tables[0] if tables else {}
-        return tuple((name, it) for name, it in self._table.items() if is_of_notebook(it))
+        return tuple((name, it) for name, it in self._table.items() if is_of_notebook(it) or is_own_callback(it))
 
     def write(self, value: tuple[Any, ...]) -> None:
         for name, handler in value:
@@ -56,7 +57,7 @@ class Searches(_Table):
         if self._path is None:
             paths = [it for it in _referrers(encodings.search_function) if type(it) is list and it[0] is encodings.search_function]
             self._path = paths[0] if paths else []
-        return tuple(it for it in self._path if is_of_notebook(it))
+        return tuple(it for it in self._path if is_of_notebook(it) or is_own_callback(it))
 
     def write(self, value: tuple[Any, ...]) -> None:
         for search in self._installed:

@@ -202,7 +202,7 @@ class Capture:
                 PLUGINS.refresh(environment.changed())
             self._unnamed.is_foreign |= self._session.libraries.is_called()
             reasons = self._variables(delta, names, plain)
-            self._unnamed.after(self._plan, [it for it in reasons if reasons[it] != _CHEAP])
+            self._unnamed.after(self._plan, self._scope().names, [it for it in reasons if reasons[it] != _CHEAP])
             self._is_looked_at = True
             self.was_plain = plain and not (self.has_stale() or self._beside_cells)
         if plain:

@@ -30,7 +30,8 @@ class Plain:
 
     def begin(self) -> None:
         """A new cell. After an apply, or with anything of the notebook that runs unasked, none is plain."""
-        self.so_far = self._session.places.quiet and bool(self._session.shell.last_execution_succeeded)
+        session = self._session
+        self.so_far = session.places.quiet and not session.callbacks.own and bool(session.shell.last_execution_succeeded)
 
     def planned(self, names: Collection[str]) -> None:
         """Code with these names is about to run."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import gc
 import os
 import sqlite3
 from collections.abc import Iterable
@@ -47,6 +48,8 @@ class Connection(Named):
         if type(connection) is not sqlite3.Connection:
             return pickler.pin(connection, "it is a connection of a class of its own")
         try:
+            if _has_hooks(connection):
+                return pickler.pin(connection, "it has a trace callback, an authorizer or a progress handler")
             databases = _plain(connection, "PRAGMA database_list")
         except sqlite3.ProgrammingError:
             return closed, ()
@@ -110,6 +113,18 @@ def _stored(connection: Any, name: str, file: str | None) -> tuple[str, str, byt
         return name, OPENED.to_store(file), None
     is_empty = _plain(connection, f"PRAGMA {_quoted(name)}.page_count") == [(0,)]  # the library serializes no empty one
     return name, "", b"" if is_empty else connection.serialize(name=name)
+
+
+def _has_hooks(connection: Any) -> bool:
+    """A query of ours would call them, and only the collector shows them. A closed connection raises."""
+    connection.cursor().close()
+    return len(gc.get_referents(connection)) > _usual_referents()
+
+
+@functools.cache
+def _usual_referents() -> int:
+    with contextlib.closing(sqlite3.connect(":memory:")) as fresh:
+        return len(gc.get_referents(fresh))
 
 
 def _functions(connection: Any) -> frozenset[Any]:

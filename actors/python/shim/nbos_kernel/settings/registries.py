@@ -7,7 +7,6 @@ are the notebook's own travel; those of libraries are made again when the librar
 from __future__ import annotations
 
 import abc
-import atexit
 import copyreg
 import functools
 import gc
@@ -137,38 +136,12 @@ class Copyreg(Setting):
 
 
 class ExitCalls(Setting):
-    """``atexit``: Python does not tell what is registered, so registering is watched."""
+    """``atexit``: nothing travels, because a kernel's process is killed and runs no such calls. The class and its key are released."""
 
     key = PLACE_PREFIX + "registry:atexit"
 
-    def __init__(self) -> None:
-        self._calls: list[tuple[Any, tuple[Any, ...], tuple[Any, ...]]] = []
-        self._register, self._unregister = atexit.register, atexit.unregister
-
-    def ready(self) -> None:
-        if not hasattr(atexit.register, "__wrapped__"):
-            atexit.register = functools.wraps(self._register)(self._noted)  # type: ignore[arg-type]
-            atexit.unregister = functools.wraps(self._unregister)(self._forgotten)
-
-    def _noted(self, func: Any, /, *args: Any, **kwargs: Any) -> Any:
-        done = self._register(func, *args, **kwargs)
-        if is_of_notebook(func):
-            self._calls.append((func, args, tuple(kwargs.items())))
-        return done
-
-    def _forgotten(self, func: Any) -> None:
-        self._unregister(func)
-        self._calls = [call for call in self._calls if call[0] is not func and call[0] != func]
-
-    def read(self) -> tuple[Any, ...]:
-        return tuple(self._calls)
-
     def write(self, value: tuple[Any, ...]) -> None:
-        for func, _, _ in self._calls:
-            self._unregister(func)
-        self._calls = list(value)
-        for func, args, kwargs in value:
-            self._register(func, *args, **dict(kwargs))
+        pass
 
 
 class Signals(Setting):

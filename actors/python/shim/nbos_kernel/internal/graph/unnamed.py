@@ -1,6 +1,7 @@
 """The variables and settings that a cell can change without naming them: through a text, a callback or a function in a container.
 
-Code is *foreign* if it belongs to a library without rules of its own, or lies behind a pinned object.
+Code is *foreign* if it belongs to a library without rules of its own, or lies behind a pinned object. All code is while Python itself
+keeps a callback of the notebook.
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ class Unnamed:
     """The detours of one cell."""
 
     def __init__(self, session: Session) -> None:
-        self._groups, self.holds = session.groups, Holds(session)
+        self._session, self._groups, self.holds = session, session.groups, Holds(session)
         # The names to which callbacks lead.
         self.of_callbacks: set[str] = set()
         self.is_foreign = self._has_modules = False
@@ -73,6 +74,8 @@ class Unnamed:
 
     def before(self, plan: Plan, reached: set[str]) -> set[str]:
         """The cell is about to run. Gives the further names under which it may call libraries."""
+        self._session.callbacks.note()
+        self.is_foreign |= bool(self._session.callbacks.own)
         self.of_callbacks |= {*self._callbacks(), *self.holds.held(reached)}
         names = {*self.of_callbacks, *self.in_texts(plan, reached)}
         self._names |= names
@@ -87,10 +90,15 @@ class Unnamed:
         """Any setter may also hide in the user's modules, which are read in part, behind an assigned attribute or a computed name."""
         return replace(scope, foreign=self.is_foreign or self._has_modules or bool(scope.stores) or "getattr" in scope.names)
 
-    def after(self, plan: Plan, reached: list[str]) -> None:
+    def after(self, plan: Plan, names: set[str], reached: list[str]) -> None:
+        """The cell's variables are captured. The cell itself may have made the pinned object or the callback that keeps a part of them."""
+        callbacks = self._session.callbacks
         self.holds.doubt(reached)
-        if self.is_foreign:
-            self.holds.expose(plan.names | self._names)
+        if notice := callbacks.update(names, self._groups.owner):
+            self._session.lost[callbacks.key] = notice
+        named = plan.names | self._names
+        if self.is_foreign or callbacks.own or any(it.pins for it in self._groups.of(self._groups.closure(named, set()))):
+            self.holds.expose(named)
 
     def _callbacks(self) -> set[str]:
         """The names in the notebook's functions that no variable holds."""
