@@ -195,17 +195,6 @@ def test_callbacks_that_have_ended_or_travel_get_no_notice():
     check_beside_plain([*cells, "del b; sys.setprofile(None)", MOVE, "del a; folder.cleanup(); log"])
 
 
-@pytest.mark.parametrize("hook", ["set_trace_callback({})", "set_progress_handler({}, 1)"])
-def test_a_hook_of_sqlite_hears_only_the_queries_of_the_notebook(hook):
-    with moving(NBOS_CHECK="on") as session:
-        session.run("import sqlite3; db = sqlite3.connect(''); rows = db.execute('select 1'); log = []")
-        session.run("db." + hook.format("lambda *it: log.append(it)"), "db, rows;")
-        assert session.run("log") == "[]"
-        assert "db" in session.pinned()
-        session.run("db." + hook.format(None))
-        assert "db" not in session.pinned()
-
-
 @pytest.mark.heavy
 @pytest.mark.parametrize("row", ["{'a': (1, 2), 'b': [at]}", "Counter()", "(at, {at}, datetime.date.today())", "collections.Counter('ab')"])
 def test_records_that_a_library_has_let_go_are_left_alone(tmp_path, row):

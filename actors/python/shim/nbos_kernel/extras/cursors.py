@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import functools
 import gc
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from nbos_kernel.internal.kinds.sqlite import SCRATCH, scratch
 from nbos_kernel.objects.kind import Kind
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
     from nbos_kernel.graph.pickler import StatePickler
-
-_ASIDE = "nbos_aside"
 
 
 class Cursor(Kind):
@@ -68,7 +66,7 @@ def new_cursor(connection: Any, said: tuple[Any, ...] = (None, -1, (), 1, None, 
     if last is None and count < 0 and not names:
         made = connection.cursor()
     else:
-        with _aside(connection):
+        with scratch(connection):
             made = connection.cursor()
             _say_again(connection, made, last, count, names)
     made.arraysize, made.row_factory = size, factory
@@ -81,38 +79,21 @@ def _say_again(connection: Any, cursor: Any, last: int | None, count: int, names
     """A cursor has its numbers and its columns from statements only: the last one here gives it the same."""
     columns = _columns(names)
     if count >= 0:
-        connection.execute(f"CREATE TABLE {_ASIDE}.counted(value)")
+        connection.execute(f"CREATE TABLE {SCRATCH}.counted(value)")
         many = "WITH RECURSIVE number(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM number WHERE i < ?) SELECT NULL FROM number WHERE ?"
-        connection.execute(f"INSERT INTO {_ASIDE}.counted {many}", (count, count))
+        connection.execute(f"INSERT INTO {SCRATCH}.counted {many}", (count, count))
     if last is not None:
-        connection.execute(f"CREATE TABLE {_ASIDE}.numbered(value)")
-        connection.execute(f"INSERT INTO {_ASIDE}.numbered(rowid, value) VALUES (?, NULL)", (last,))
+        connection.execute(f"CREATE TABLE {SCRATCH}.numbered(value)")
+        connection.execute(f"INSERT INTO {SCRATCH}.numbered(rowid, value) VALUES (?, NULL)", (last,))
     if last is None and count >= 0:
-        cursor.executemany(f"DELETE FROM {_ASIDE}.counted", [()])  # leaves the number alone
+        cursor.executemany(f"DELETE FROM {SCRATCH}.counted", [()])  # leaves the number alone
     elif count >= 0:
-        cursor.execute(f"DELETE FROM {_ASIDE}.counted" + (f" RETURNING {columns}" if names else ""))
+        cursor.execute(f"DELETE FROM {SCRATCH}.counted" + (f" RETURNING {columns}" if names else ""))
     elif names:
         cursor.execute(f"SELECT {columns} WHERE 0")
     else:
-        cursor.execute(f"DROP TABLE {_ASIDE}.numbered")
+        cursor.execute(f"DROP TABLE {SCRATCH}.numbered")
     cursor.fetchall()
-
-
-@contextmanager
-def _aside(connection: Any) -> Iterator[None]:
-    """A database of its own for a moment, and no setting of the notebook's in the way."""
-    kept = {name: getattr(connection, name) for name in ("row_factory", "isolation_level")}
-    connection.row_factory = connection.isolation_level = None
-    ((read_only,),) = connection.execute("PRAGMA query_only").fetchall()
-    try:
-        connection.execute("PRAGMA query_only = 0")
-        connection.execute(f"ATTACH ':memory:' AS {_ASIDE}")
-        yield
-    finally:
-        connection.execute(f"DETACH {_ASIDE}")
-        connection.execute(f"PRAGMA query_only = {read_only}")
-        for name, value in kept.items():
-            setattr(connection, name, value)
 
 
 @stored("cursors.row")

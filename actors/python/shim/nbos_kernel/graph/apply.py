@@ -27,7 +27,7 @@ from nbos_kernel.graph.postponed import WAITING, Received, Waiting, must_wait, s
 from nbos_kernel.graph.replaced import let_go, quietly
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Walker, nans_of
-from nbos_kernel.internal.graph import seals
+from nbos_kernel.internal.graph import destructors, seals
 from nbos_kernel.internal.kinds.identities import IDENTITIES
 from nbos_kernel.internal.objects import orders, scanner
 from nbos_kernel.internal.objects.layouts import likely_sort
@@ -137,7 +137,8 @@ class Apply:
         failures = self._files(header, parts)
         session.codec.refresh()
         BOOK.learn_homes(header["pinned"])
-        with _muted():
+        named = [name for it in (*header["groups"], *header["deferred"], *header["failed"]) for name in (it["key"], *it["names"])]
+        with _muted(), destructors.replacing(session.groups, [*named, *header["deleted"]]):
             self._delete(header["deleted"])
             self._leave_places()  # before what is loaded looks up the names that they hid
             session.history.expect(functools.cache(lambda: self._inputs(parts)))
@@ -310,7 +311,7 @@ class Apply:
             return
         session.unread_since = environment.changed()
         session.codec.refresh()
-        with collector.held(), _muted(), neutral():
+        with collector.held(), _muted(), neutral(), destructors.replacing(session.groups, session.unread):
             self._read_again()
 
     def _read_again(self) -> None:

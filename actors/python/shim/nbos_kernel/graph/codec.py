@@ -24,6 +24,7 @@ from nbos_kernel.graph.pickler import (
 )
 from nbos_kernel.graph.salvage import Salvager
 from nbos_kernel.graph.walk import Facts
+from nbos_kernel.internal.graph import destructors
 from nbos_kernel.internal.graph.stale import passes
 from nbos_kernel.internal.kinds import parts
 from nbos_kernel.internal.objects import orders, scanner
@@ -202,7 +203,11 @@ class Codec:
             return StateUnpickler(source, persistent, buffers) if salvage is None else Salvager(source, persistent, buffers, salvage)
 
         first = unpickler(Persistent(self.tags()))
-        _, variables, made = first.load()
+        try:
+            _, variables, made = first.load()
+        except BaseException:
+            destructors.disarm(list(first.memo.copy().values()))
+            raise
         if source.read(SKELETON_LENGTH.size):  # an appendix, which has no skeletons
             persistent = Persistent(self.tags())
             persistent.resolve = _resolver(first.memo.copy())

@@ -1,7 +1,7 @@
 """What happens to the objects that an apply replaces or deletes.
 
 Where the notebook runs they live on, or their finalizers have run there already. Here they only make room: no
-``__del__`` and no callback of the notebook's may run, and a library's ``__del__`` runs while nothing is shown. And a pinned
+callback of the notebook's may run, and no ``__del__`` that does more than free memory (``destructors``). And a pinned
 object that worked with them has lost its company.
 """
 

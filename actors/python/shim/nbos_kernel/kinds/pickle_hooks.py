@@ -148,6 +148,10 @@ def _is_native(name: str, value: Any, hooks: Hooks) -> bool:
     return any(is_pointer(it) or hooks.frees and not hooks.pickles and _stays(it) for it in contents(value, 1) if type(it) not in ATOMS)
 
 
+def has_pointer(attributes: dict[str, Any]) -> bool:
+    return any(_is_native(name, value, Hooks(pickles=True, frees=True)) for name, value in attributes.items())
+
+
 def is_by_address(table: Any) -> bool:
     """Whether it is a dictionary that finds its values by `id`. An equal copy of it finds nothing."""
     first = itertools.islice(table.items(), _FEW) if type(table) is dict else ()

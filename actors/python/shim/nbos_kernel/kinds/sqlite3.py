@@ -10,6 +10,7 @@ import sqlite3
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
+from nbos_kernel.internal.kinds.sqlite import scratch
 from nbos_kernel.internal.project import renames
 from nbos_kernel.internal.project.identity import DESCRIPTORS
 from nbos_kernel.internal.settings.opened import OPENED
@@ -48,13 +49,17 @@ class Connection(Named):
         if type(connection) is not sqlite3.Connection:
             return pickler.pin(connection, "it is a connection of a class of its own")
         try:
-            if _has_hooks(connection):
-                return pickler.pin(connection, "it has a trace callback, an authorizer or a progress handler")
-            databases = _plain(connection, "PRAGMA database_list")
+            if connection.in_transaction:
+                return pickler.pin(connection, "a transaction is open in it")
         except sqlite3.ProgrammingError:
             return closed, ()
-        if connection.in_transaction:
-            return pickler.pin(connection, "a transaction is open in it")
+        # The queries below would call such hooks, which only the collector shows.
+        if len(gc.get_referents(connection)) > _usual_referents():
+            return pickler.pin(connection, "it has a trace callback, an authorizer or a progress handler")
+        try:
+            databases = _plain(connection, "PRAGMA database_list")
+        except sqlite3.ProgrammingError:
+            return pickler.pin(connection, "it belongs to another thread")
         sensitive = _plain(connection, "SELECT 'a' LIKE 'A'") == [(0,)]
         if _functions(connection) - _built_in(sensitive):
             return pickler.pin(connection, "SQL calls functions of the notebook in it")
@@ -76,6 +81,9 @@ class Connection(Named):
             "types": _types(connection),
             "limits": _limits(connection),
         }
+        # A write to a file must not make the standbys open it again, so its last row travels only with a planned move.
+        if not path or Named.distrusts:
+            [(settings["last row"],)] = _plain(connection, "SELECT last_insert_rowid()")
         state = {name: getattr(connection, name) for name in ("isolation_level", "row_factory", "text_factory")}
         return open_again, (pickler.name, path, content, settings), state, None, None, set_options
 
@@ -113,12 +121,6 @@ def _stored(connection: Any, name: str, file: str | None) -> tuple[str, str, byt
         return name, OPENED.to_store(file), None
     is_empty = _plain(connection, f"PRAGMA {_quoted(name)}.page_count") == [(0,)]  # the library serializes no empty one
     return name, "", b"" if is_empty else connection.serialize(name=name)
-
-
-def _has_hooks(connection: Any) -> bool:
-    """A query of ours would call them, and only the collector shows them. A closed connection raises."""
-    connection.cursor().close()
-    return len(gc.get_referents(connection)) > _usual_referents()
 
 
 @functools.cache
@@ -257,7 +259,8 @@ def open_again(name: str, path: str, content: bytes | None, settings: dict[str, 
                 raise OSError("it was renamed without its log")
         except OSError as error:
             return absent(name, "Connection", f"{renames.to_open(file)}: {error}")
-    made: Any = sqlite3.connect(present[path] or ":memory:", detect_types=settings["types"], isolation_level=None)
+    # A connection does not tell whether other threads may use it, so its copy lets them.
+    made: Any = sqlite3.connect(present[path] or ":memory:", detect_types=settings["types"], isolation_level=None, check_same_thread=False)
     if content:
         made.deserialize(content)
     for schema, file, bytes_of in settings["attached"]:
@@ -272,6 +275,10 @@ def open_again(name: str, path: str, content: bytes | None, settings: dict[str, 
             made.execute(statement)
         else:
             made.executemany(statement, rows)
+    if last := settings.get("last row"):
+        # A writer that locks the file is about to replace this copy.
+        with contextlib.suppress(sqlite3.OperationalError), scratch(made, last):
+            pass
     for pragma in [it for it in _LAST if it in pragmas]:
         made.execute(f"PRAGMA {pragma} = {pragmas[pragma]}")
     for kind, limit in settings["limits"].items():

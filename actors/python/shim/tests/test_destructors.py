@@ -1,0 +1,99 @@
+"""The end of an outdated copy changes nothing outside its process. Both hosts of these tests have one folder."""
+
+from __future__ import annotations
+
+import pytest
+from beside import MOVE, check_beside_plain, with_library
+from moving import moving
+
+LIBRARY = """
+import ctypes, io, os
+def note(text):
+    with open('ends', 'a') as file: file.write(text)
+note('')
+class Plain:
+    def __del__(self): note('x')
+class Slots:
+    __slots__ = ('n',)
+    def __del__(self): note('x')
+class Hooks(Plain):
+    def __getstate__(self): return dict(vars(self))
+class Ring(Plain):
+    def __init__(self): self.me = self
+class Stream(io.RawIOBase):
+    def close(self): note('x')
+class Native(Plain):
+    def __init__(self): self.handle = ctypes.c_void_p(8)
+    def __getstate__(self): return {'handle': 'described', 'n': self.n}
+    def __setstate__(self, state): self.handle, self.n = ctypes.c_void_p(8), state['n']
+class Homely:
+    def __getstate__(self): return os.getpid()
+    def __setstate__(self, pid): assert pid == os.getpid()
+"""
+OWN = "class Derived(lib.Plain): pass\nclass Own:\n    def __del__(self): lib.note('x')"
+ENDS = "import gc; gc.collect(); print(open('ends').read())"
+WRITERS = {
+    "zip": (
+        "import zipfile; it = zipfile.ZipFile('a', 'w'); it.writestr('a', '1')",
+        "it.writestr('b', '2')",
+        "with zipfile.ZipFile('a') as back: print(back.namelist(), back.testzip())",
+    ),
+    "shelf": (
+        "import dbm.dumb, shelve; it = shelve.Shelf(dbm.dumb.open('a'), writeback=True); it['a'] = [1]",
+        "it['a'].append(2); it['b'] = 3",
+        "dict(shelve.open('a', 'r'))",
+    ),
+    "wave": (
+        "import wave; it = wave.open('a', 'wb'); it.setparams((1, 1, 8000, 9, 'NONE', '')); it.writeframesraw(b'ab')",
+        "it.writeframesraw(b'cd')",
+        "wave.open('a').getnframes()",
+    ),
+}
+
+
+def follow(session):
+    assert session.manifest.follow(session.there) == []
+
+
+@pytest.mark.parametrize("step", [follow, pytest.param(MOVE, marks=pytest.mark.heavy)])
+@pytest.mark.parametrize("name", [it if it == "zip" else pytest.param(it, marks=pytest.mark.heavy) for it in WRITERS])
+def test_a_file_that_is_written_over_several_cells_is_whole(name, step):
+    begin, more, read = WRITERS[name]
+    check_beside_plain([begin, step, more + "; it.close()", step, read])
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("cls", ["lib.Plain", "lib.Slots", "lib.Hooks", "lib.Ring", "lib.Stream", "Derived", "Own"])
+def test_an_object_ends_once_when_the_notebook_lets_it_go(tmp_path, cls):
+    cells = [f"it = {cls}(); it.n = 0", "it.n += 1; also = [it]", "it", "del also", "%reset -f out", "lib.kept = it", "del lib.kept"]
+    with moving(NBOS_CHECK="on") as session:
+        session.run(with_library(tmp_path, LIBRARY), OWN)
+        for cell in cells:
+            session.run(cell)
+            session.move()
+            assert session.run(ENDS) == "", cell
+        assert session.run("del it", ENDS) == "x"
+        session.move()
+        assert session.run(ENDS) == "x"
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("cls", ["lib.Plain", "Own"])
+@pytest.mark.parametrize("part", ["lib.Homely()", "(n for n in 'ab')", "[[n] for n in range(20_000)]"])
+def test_no_copy_ends_beside_a_part_that_fails_stays_or_is_large(tmp_path, cls, part):
+    with moving(NBOS_CHECK="on") as session:
+        session.run(with_library(tmp_path, LIBRARY), OWN, f"it = [{cls}(), {part}]")
+        for _ in range(3):
+            session.hand_over()
+            assert session.run(ENDS) == ""
+            session.hand_over()
+            assert session.run("it.append(1)", ENDS) == ""
+
+
+@pytest.mark.heavy
+def test_an_outdated_copy_frees_its_native_memory(tmp_path):
+    with moving() as session:
+        for cell in with_library(tmp_path, LIBRARY), "it = lib.Native(); it.n = 0", "it.n = 1":
+            session.run(cell)
+            follow(session)
+        assert session.run(ENDS) == "x"
