@@ -30,7 +30,17 @@ class Homely:
     def __getstate__(self): return os.getpid()
     def __setstate__(self, pid): assert pid == os.getpid()
 """
-OWN = "class Derived(lib.Plain): pass\nclass Own:\n    def __del__(self): lib.note('x')"
+OWN = """
+import weakref
+class Derived(lib.Plain): pass
+class Own:
+    def __del__(self): lib.note('x')
+class Finalized:
+    def __init__(self): self.end = weakref.finalize(self, lib.note, 'x')
+class Watched:
+    def __init__(self): self.watch = weakref.ref(self, lambda _: lib.note('x'))
+"""
+CLASSES = "lib.Plain", "lib.Slots", "lib.Hooks", "lib.Ring", "lib.Stream", "Derived", "Own", "Finalized"
 ENDS = "import gc; gc.collect(); print(open('ends').read())"
 WRITERS = {
     "zip": (
@@ -62,8 +72,7 @@ def test_a_file_that_is_written_over_several_cells_is_whole(name, step):
     check_beside_plain([begin, step, more + "; it.close()", step, read])
 
 
-@pytest.mark.heavy
-@pytest.mark.parametrize("cls", ["lib.Plain", "lib.Slots", "lib.Hooks", "lib.Ring", "lib.Stream", "Derived", "Own"])
+@pytest.mark.parametrize("cls", ["Watched", *(pytest.param(it, marks=pytest.mark.heavy) for it in CLASSES)])
 def test_an_object_ends_once_when_the_notebook_lets_it_go(tmp_path, cls):
     cells = [f"it = {cls}(); it.n = 0", "it.n += 1; also = [it]", "it", "del also", "%reset -f out", "lib.kept = it", "del lib.kept"]
     with moving(NBOS_CHECK="on") as session:
@@ -78,7 +87,7 @@ def test_an_object_ends_once_when_the_notebook_lets_it_go(tmp_path, cls):
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize("cls", ["lib.Plain", "Own"])
+@pytest.mark.parametrize("cls", ["lib.Plain", "Own", "Finalized", "Watched"])
 @pytest.mark.parametrize("part", ["lib.Homely()", "(n for n in 'ab')", "[[n] for n in range(20_000)]"])
 def test_no_copy_ends_beside_a_part_that_fails_stays_or_is_large(tmp_path, cls, part):
     with moving(NBOS_CHECK="on") as session:

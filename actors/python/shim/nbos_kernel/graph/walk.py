@@ -73,7 +73,7 @@ class Facts:
         self.stand_ins: list[Placeholder] = []
         self.uses: set[str] = set()  # places whose content the objects below depend on: modules that travel by value
         self.has_sets = False  # a set below has an order
-        self.speaks = False  # an object below has a `__del__`
+        self.speaks = False  # an object below has a `__del__`, or a weak reference with a callback
         self.by_name = False  # reaches an object of builtin type that travels by name (the namespace, sys.path)
         self.types: set[type] = set()  # of the objects below, but for atoms and builtin containers; `object` stands for any
         self.cuts: dict[int, Cut] = {}  # the containers below that travel in segments, whose private objects are no tokens

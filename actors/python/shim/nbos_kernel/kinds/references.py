@@ -9,11 +9,13 @@ from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.internal.kinds import additions
 from nbos_kernel.objects.kind import Found, Kind
+from nbos_kernel.settings.modules import is_of_notebook
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
     from nbos_kernel.graph.pickler import StatePickler
     from nbos_kernel.graph.reach import Search
+    from nbos_kernel.graph.walk import Walker
 
 
 class Reference(Kind):
@@ -23,6 +25,10 @@ class Reference(Kind):
     def children(self, reference: Any) -> Iterable[Any]:
         below = gc.get_referents(reference)
         return [reference(), *below] if type(reference) is weakref.ref else below
+
+    def walk(self, walker: Walker, reference: Any) -> None:
+        walker.found.speaks |= is_listener(reference)
+        walker.push(*self.children(reference))
 
     def reduce(self, pickler: StatePickler, reference: weakref.ref[Any]) -> Any:
         return refer, (reference(),) if reference.__callback__ is None else (reference(), reference.__callback__)
@@ -101,6 +107,11 @@ class Finalizer(Kind):
     def reduce(self, pickler: StatePickler, finalizer: Any) -> Any:
         alive = finalizer.peek()
         return (finalize, (*alive, finalizer.atexit)) if alive is not None else (finalize, (None, None, None, None, False))
+
+
+def is_listener(it: Any) -> bool:
+    """Whether it is a weak reference that calls the notebook's code. The callbacks of libraries only tidy their own tables."""
+    return type(it) is weakref.ref and it.__callback__ is not None and is_of_notebook(it.__callback__)
 
 
 def _behind(proxy: Any) -> Any:

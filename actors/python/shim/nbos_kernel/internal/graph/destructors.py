@@ -1,4 +1,4 @@
-"""Keeps the ``__del__`` of outdated copies from running. That of a `ZipFile` would write an old directory into the user's archive."""
+"""Lets outdated copies end without code. The ``__del__`` of a `ZipFile` would write an old directory into the user's archive."""
 
 from __future__ import annotations
 
@@ -6,48 +6,70 @@ import ctypes
 import gc
 import inspect
 import io
+import weakref
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from itertools import compress
 from types import FunctionType
 from typing import Any
 
+from nbos_kernel.compat import stdlib
 from nbos_kernel.graph.groups import Groups
 from nbos_kernel.kinds import instances, pickle_hooks
+from nbos_kernel.kinds.references import is_listener
 from nbos_kernel.objects.classify import is_notebook_class, speaks_at_its_end
 from nbos_kernel.objects.pins import BOOK
-
-_finalize = ctypes.PYFUNCTYPE(None, ctypes.py_object)(("PyObject_CallFinalizer", ctypes.pythonapi))
 
 
 @contextmanager
 def replacing(groups: Groups, members: Iterable[str]) -> Iterator[None]:
     """These members are replaced or deleted inside. Their objects are held until it is known which of them stay in the session."""
-    facts = [it.facts for it in groups.of(members) if it.facts.speaks]
-    old = []
-    if classes := {id(cls) for it in facts for cls in it.types if _has_destructor(cls)}:
-        # A token may be the address of an object that is gone.
-        old = gc.get_objects()
-        old = [it for it in compress(old, map(classes.__contains__, map(id, map(type, old)))) if id(it) in groups.owner]
-    del facts
+    old = _candidates(groups, members)
     try:
         yield
     finally:
         disarm([it for it in old if id(it) not in groups.owner])
 
 
+def _candidates(groups: Groups, members: Iterable[str]) -> list[Any]:
+    """The objects whose end would run code, and the weak references that would hear of it."""
+    types = {cls for it in groups.of(members) if it.facts.speaks for cls in it.facts.types}
+    classes = {id(it) for it in types if it is weakref.ref or _has_destructor(it)}
+    # Tokens do not lead to their objects, which may be gone.
+    alive = gc.get_objects() if classes else []
+    found = [it for it in compress(alive, map(classes.__contains__, map(id, map(type, alive)))) if id(it) in groups.owner]
+    targets = [it() for it in found if is_listener(it)] + [it[0] for end in stdlib.finalizers() if (it := end.peek())]
+    return found + [it for it in targets if id(it) in groups.owner]
+
+
 def disarm(objects: list[Any]) -> None:
-    """Python finalizes an object once only, so one empty call spares it for good. A pinned object has no copy, and keeps its end."""
-    pinned = BOOK.owned_ids() if objects else {}
+    """A pinned object has no copy, and keeps its end."""
+    if not objects:
+        return
+    copies = set(map(id, objects)).difference(BOOK.owned_ids())
+    for end in stdlib.finalizers():
+        if id((end.peek() or [end])[0]) in copies:
+            end.detach()
     for cls in filter(_has_destructor, {id(type(it)): type(it) for it in objects}.values()):
-        copies = [it for it in objects if type(it) is cls and id(it) not in pinned and not _frees_memory(it)]
-        own = vars(cls).get("__del__")
-        type.__setattr__(cls, "__del__", lambda _: None)
-        try:
-            for it in copies:
-                _finalize(ctypes.py_object(it))
-        finally:
-            type.__delattr__(cls, "__del__") if own is None else type.__setattr__(cls, "__del__", own)
+        _spare(cls, [it for it in objects if type(it) is cls and id(it) in copies and not _frees_memory(it)])
+    for it in objects:
+        if is_listener(it) and id(it) in copies:
+            _call("_PyWeakref_ClearRef", it)
+
+
+def _call(name: str, it: Any) -> None:
+    ctypes.PYFUNCTYPE(None, ctypes.py_object)((name, ctypes.pythonapi))(ctypes.py_object(it))
+
+
+def _spare(cls: type, copies: list[Any]) -> None:
+    """Python finalizes an object once only, so one empty call spares it for good."""
+    own = vars(cls).get("__del__")
+    type.__setattr__(cls, "__del__", lambda _: None)
+    try:
+        for it in copies:
+            _call("PyObject_CallFinalizer", it)
+    finally:
+        type.__delattr__(cls, "__del__") if own is None else type.__setattr__(cls, "__del__", own)
 
 
 def _has_destructor(cls: type) -> bool:
