@@ -74,7 +74,15 @@ def test_a_file_that_is_written_over_several_cells_is_whole(name, step):
 
 @pytest.mark.parametrize("cls", ["Watched", *(pytest.param(it, marks=pytest.mark.heavy) for it in CLASSES)])
 def test_an_object_ends_once_when_the_notebook_lets_it_go(tmp_path, cls):
-    cells = [f"it = {cls}(); it.n = 0", "it.n += 1; also = [it]", "it", "del also", "%reset -f out", "lib.kept = it", "del lib.kept"]
+    cells = [
+        f"it = {cls}(); it.n = 0",
+        "it.n += 1; also = [it]; gc.freeze()",
+        "it",
+        "del also",
+        "%reset -f out",
+        "lib.kept = it",
+        "del lib.kept",
+    ]
     with moving(NBOS_CHECK="on") as session:
         session.run(with_library(tmp_path, LIBRARY), OWN)
         for cell in cells:

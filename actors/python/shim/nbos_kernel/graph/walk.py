@@ -11,6 +11,7 @@ from __future__ import annotations
 import abc
 import collections
 import gc
+import weakref
 from collections import Counter
 from collections.abc import Callable, Container
 from types import CodeType
@@ -73,7 +74,8 @@ class Facts:
         self.stand_ins: list[Placeholder] = []
         self.uses: set[str] = set()  # places whose content the objects below depend on: modules that travel by value
         self.has_sets = False  # a set below has an order
-        self.speaks = False  # an object below has a `__del__`, or a weak reference with a callback
+        self.speaks = False  # an object below has a `__del__`
+        self.mortals: list[weakref.ref[Any] | int] = []  # those objects, and the targets of the notebook's weak callbacks; or their ids
         self.by_name = False  # reaches an object of builtin type that travels by name (the namespace, sys.path)
         self.types: set[type] = set()  # of the objects below, but for atoms and builtin containers; `object` stands for any
         self.cuts: dict[int, Cut] = {}  # the containers below that travel in segments, whose private objects are no tokens
@@ -94,6 +96,7 @@ class Facts:
         self.uses |= other.uses
         self.by_name |= other.by_name
         self.speaks |= other.speaks
+        self.mortals += other.mortals
         self.has_sets |= other.has_sets
         self.types |= other.types
         self.cuts |= other.cuts
@@ -272,7 +275,7 @@ class Walker:
         self._stack, facts = stack, self.found
         atoms, containers, by_name, share = ATOMS, _CONTAINERS, self._by_name, self.share
         frozen: set[int] = set()
-        classes: set[type] = set()
+        has_destructor: dict[type, bool] = {}
         steps = run = 0
         while stack:
             steps += 1
@@ -332,11 +335,13 @@ class Walker:
                     if id(obj) not in self._ahead:
                         continue
                     self._ahead.discard(id(obj))
-                if cls not in classes:
-                    classes.add(cls)
+                if cls not in has_destructor:
+                    has_destructor[cls] = speaks_at_its_end(cls)
                     self.has_class(cls)
-                    facts.speaks |= speaks_at_its_end(cls)
+                    facts.speaks |= has_destructor[cls]
                     facts.has_sets |= issubclass(cls, (set, frozenset))
+                if has_destructor[cls]:
+                    facts.mortals.append(weakref.ref(obj) if cls.__weakrefoffset__ else id(obj))
                 if kind.walk is not None:
                     kind.walk(self, obj)
                 elif kind.children is not None:

@@ -27,7 +27,8 @@ class Reference(Kind):
         return [reference(), *below] if type(reference) is weakref.ref else below
 
     def walk(self, walker: Walker, reference: Any) -> None:
-        walker.found.speaks |= is_listener(reference)
+        if is_listener(reference) and (target := reference()) is not None:
+            walker.found.mortals.append(weakref.ref(target))
         walker.push(*self.children(reference))
 
     def reduce(self, pickler: StatePickler, reference: weakref.ref[Any]) -> Any:

@@ -9,7 +9,6 @@ import io
 import weakref
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from itertools import compress
 from types import FunctionType
 from typing import Any
 
@@ -32,14 +31,23 @@ def replacing(groups: Groups, members: Iterable[str]) -> Iterator[None]:
 
 
 def _candidates(groups: Groups, members: Iterable[str]) -> list[Any]:
-    """The objects whose end would run code, and the weak references that would hear of it."""
-    types = {cls for it in groups.of(members) if it.facts.speaks for cls in it.facts.types}
-    classes = {id(it) for it in types if it is weakref.ref or _has_destructor(it)}
-    # Tokens do not lead to their objects, which may be gone.
-    alive = gc.get_objects() if classes else []
-    found = [it for it in compress(alive, map(classes.__contains__, map(id, map(type, alive)))) if id(it) in groups.owner]
-    targets = [it() for it in found if is_listener(it)] + [it[0] for end in stdlib.finalizers() if (it := end.peek())]
-    return found + [it for it in targets if id(it) in groups.owner]
+    """The objects whose end would run code."""
+    facts = [it.facts for it in groups.of(members)]
+    mortals = [mortal for it in facts for mortal in it.mortals]
+    found = [it() for it in mortals if not isinstance(it, int)] + [it[0] for end in stdlib.finalizers() if (it := end.peek())]
+    if any(not cls.__weakrefoffset__ and _has_destructor(cls) for it in facts if it.speaks for cls in it.types):
+        found += _living({it for it in mortals if isinstance(it, int)})
+    return [it for it in found if id(it) in groups.owner]
+
+
+def _living(addresses: set[int]) -> list[Any]:
+    """Only the collector knows whether an object without weak references lives, and it does not list frozen objects."""
+    found = [it for it in gc.get_objects() if id(it) in addresses]
+    if len(found) < len(addresses) and gc.get_freeze_count():
+        gc.unfreeze()
+        found = _living(addresses)
+        gc.freeze()
+    return found
 
 
 def disarm(objects: list[Any]) -> None:
@@ -53,8 +61,8 @@ def disarm(objects: list[Any]) -> None:
     for cls in filter(_has_destructor, {id(type(it)): type(it) for it in objects}.values()):
         _spare(cls, [it for it in objects if type(it) is cls and id(it) in copies and not _frees_memory(it)])
     for it in objects:
-        if is_listener(it) and id(it) in copies:
-            _call("_PyWeakref_ClearRef", it)
+        for reference in filter(is_listener, weakref.getweakrefs(it) if id(it) in copies else ()):
+            _call("_PyWeakref_ClearRef", reference)
 
 
 def _call(name: str, it: Any) -> None:
