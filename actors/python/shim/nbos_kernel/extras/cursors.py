@@ -5,10 +5,12 @@ from __future__ import annotations
 import functools
 import gc
 from collections.abc import Callable
+from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.internal.kinds.sqlite import SCRATCH, scratch
 from nbos_kernel.objects.kind import Kind
+from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -23,9 +25,10 @@ class Cursor(Kind):
         return (cursor.connection, cursor.row_factory)
 
     def reduce(self, pickler: StatePickler, cursor: Any) -> Any:
-        if _is_closed(cursor.connection.cursor):
-            return pickler.pin(cursor, "its connection is closed")
-        if cursor.description is not None and _has_statement(cursor):
+        is_over = type(cursor.connection).__module__ == "sqlite3" and _is_closed(lambda: cursor.connection.in_transaction)
+        if _is_closed(cursor.connection.cursor) and (Context.has_older_nodes or not is_over):
+            return pickler.pin(cursor, "its connection is closed, or belongs to another thread")
+        if cursor.description is not None and _has_statement(cursor) and not is_over:
             return pickler.pin(cursor, "its query may have rows left")
         names = tuple(column[0] for column in cursor.description or ())
         is_closed = not _has_statement(cursor) and _is_closed(cursor.fetchone)
@@ -62,6 +65,10 @@ def _is_closed(ask: Callable[[], Any]) -> bool:
 
 @stored("cursors.new_cursor")
 def new_cursor(connection: Any, said: tuple[Any, ...] = (None, -1, (), 1, None, False)) -> Any:
+    if _is_closed(connection.cursor):
+        connection.__init__(":memory:")
+        with closing(connection):
+            return new_cursor(connection, (*said[:-1], False))
     last, count, names, size, factory, is_closed = said
     if last is None and count < 0 and not names:
         made = connection.cursor()

@@ -7,6 +7,7 @@ that aliases survive. A further pickle may follow, the *appendix*, with variable
 
 from __future__ import annotations
 
+import contextlib
 import copyreg
 import functools
 import inspect
@@ -161,6 +162,8 @@ class StatePickler(cloudpickle_package.Pickler):
         if shape is not None:
             return self._instance(obj, shape)
         if not self._is_notebook_class(cls):
+            if _hides_its_hooks(obj):
+                return self._instance(obj, instances.Shape(cls))
             return interned.with_entry(obj, self.whole(obj), self.made) if weakref.getweakrefcount(obj) else self.whole(obj)
         if pickle_hooks.of(cls) is not None and pickle_hooks.applies(obj):
             return self.whole(obj)
@@ -356,6 +359,16 @@ def _reduce_value(obj: Any) -> Any:
         filled = {name: it for name, it in instances.all_attributes(obj).items() if name in slots}
         return copyreg.__newobj__, arguments, (state, filled) if filled else state, items, pairs  # type: ignore[attr-defined]
     return obj.__reduce_ex__(5)
+
+
+def _hides_its_hooks(obj: Any) -> bool:
+    """Whether a plain object's ``__getattribute__`` denies even the hook of `object`, as in an archive of numpy."""
+    cls: Any = type(obj)
+    if not _answers_for_its_class(cls) or not _is_readable(cls) or instances.slots_of(obj):
+        return False
+    with contextlib.suppress(Exception):
+        return not callable(obj.__reduce_ex__)
+    return True
 
 
 @functools.lru_cache(maxsize=4096)

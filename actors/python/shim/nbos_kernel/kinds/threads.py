@@ -11,9 +11,11 @@ import threading
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
+from nbos_kernel.kinds.instances import instance
 from nbos_kernel.kinds.unpicklable import WORKS_HERE, Apart
+from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.digests import Named
-from nbos_kernel.objects.kind import Found, Kind
+from nbos_kernel.objects.kind import Found, Kind, full_name
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -94,6 +96,47 @@ class Process(Apart):
 
     def reduce(self, pickler: StatePickler, process: Any) -> Any:
         return finished_process, (), dict(vars(process)), None, None, set_local
+
+
+class Executor(Apart, Named):
+    """A ``with`` leaves its executor in a variable, which must not bind the session to this process."""
+
+    types = ("concurrent.futures.thread.ThreadPoolExecutor", "concurrent.futures.process.ProcessPoolExecutor")
+
+    def stays(self, pool: Any) -> str | None:
+        own = vars(pool)
+        is_shut = full_name(type(pool)) in self.types and (own.get("_shutdown") or own.get("_shutdown_thread"))
+        is_busy = own.get("_pending_work_items") or any(it.is_alive() for it in list(own.get("_threads", ())))
+        return None if is_shut and not is_busy else WORKS_HERE
+
+    def reduce(self, pickler: StatePickler, pool: Any) -> Any:
+        return type(pool), (pool._max_workers,), True, None, None, type(pool).shutdown
+
+
+class Pool(Named):
+    """The same for multiprocessing, whose constructor would start workers. An ended thread stands for each of them."""
+
+    types = ("multiprocessing.pool.Pool", "multiprocessing.pool.ThreadPool")
+    exact = True
+
+    def reduce(self, pickler: StatePickler, pool: Any) -> Any:
+        threads = {name: it for name, it in vars(pool).items() if type(it) is threading.Thread}
+        if any(it.is_alive() for it in threads.values()):
+            return pickler.pin(pool, WORKS_HERE)
+        state = {name: it for name, it in vars(pool).items() if type(it) in ATOMS} | threads
+        return instance, (type(pool), object), state | {"_pool": [*threads.values()][:1] * len(pool._pool), "_terminate": type(None)}
+
+
+class PendingResults(Kind):
+    """A result keeps this table of its pool after it has left it."""
+
+    types = ("multiprocessing.pool._PoolCache",)
+
+    def reduce(self, pickler: StatePickler, table: Any) -> Any:
+        return pickler.pin(table, WORKS_HERE) if table else (instance, (type(table), dict))
+
+    def digest(self, table: Any) -> Found:
+        return f"{len(table)} pending results", []
 
 
 class Thread(Named):

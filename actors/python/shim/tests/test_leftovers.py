@@ -1,0 +1,49 @@
+"""Everyday code leaves finished helpers in variables. They move without a notice, because a pin would keep their process awake."""
+
+from __future__ import annotations
+
+import pytest
+from beside import CRASH, MOVE, check_beside_plain
+from moving import moving
+
+BEGIN = """
+import concurrent.futures as cf, gzip, multiprocessing.pool as mp, sqlite3, threading
+def error(call):
+    try: call()
+    except Exception as it: return repr(it)
+"""
+EXECUTOR = "job.result(), error(lambda: it.submit(int)), it.shutdown()"
+POOL = "job.get(), it, error(lambda: it.map(int, '1')), it.close(), it.join()"
+CASES = {
+    "threads": ("with cf.ThreadPoolExecutor(2) as it: job = it.submit(int, '3')", EXECUTOR),
+    "processes": ("with cf.ProcessPoolExecutor(2) as it: job = it.submit(int, '3')", EXECUTOR),
+    "pool": ("with mp.Pool(2) as it: job = it.map_async(int, '12'); job.wait()", POOL),
+    "joined pool": ("it = mp.Pool(2); job = it.apply_async(int, '1'); it.close(); it.join()", POOL + ", it.terminate()"),
+    "pool of threads": ("with mp.ThreadPool(2) as it: job = it.apply_async(int, '1'); job.wait()", POOL),
+    "cursors": (
+        "db = sqlite3.connect(''); db.execute('create table t(a)'); it = db.execute('insert into t values (5), (6)')\n"
+        "rows = db.execute('select a from t'); db.close()",
+        "it.lastrowid, it.rowcount, rows.description, it.connection is db, error(rows.fetchone), error(db.commit)",
+    ),
+    "arrays": ("import numpy as np; np.savez_compressed('a', x=[1], y=[2]); it = np.load('a.npz')", "it['x'], it.f.y, it.files"),
+}
+
+
+@pytest.mark.parametrize(
+    "name", [it if it in ("threads", "pool", "cursors") else pytest.param(it, marks=pytest.mark.heavy) for it in CASES]
+)
+def test_it_moves_and_behaves_as_before(name):
+    made, look = CASES[name]
+    check_beside_plain([BEGIN, made, MOVE, look, CRASH, look])
+
+
+@pytest.mark.heavy
+def test_a_pool_stays_while_it_works():
+    with moving() as session:
+        session.run(BEGIN, "idle, shut, closed = cf.ThreadPoolExecutor(), cf.ThreadPoolExecutor(), mp.ThreadPool(1)")
+        session.run(
+            "shut.submit(threading.Event().wait); shut.shutdown(wait=False); closed.apply_async(threading.Event().wait); closed.close()"
+        )
+        assert session.pinned() == ["closed", "idle", "shut"]
+        session.run("idle.shutdown()")
+        assert session.pinned() == ["closed", "shut"]
