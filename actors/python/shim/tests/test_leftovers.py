@@ -25,6 +25,13 @@ CASES = {
         "rows = db.execute('select a from t'); db.close()",
         "it.lastrowid, it.rowcount, rows.description, it.connection is db, error(rows.fetchone), error(db.commit)",
     ),
+    "text": ("with gzip.open('a.gz', 'wt') as it: it.write('a')", "it.closed, it.name, error(it.flush)[:10]"),
+    "contours": ("from matplotlib.figure import Figure; it = Figure().gca().contourf([[0, 1], [2, 3]])", "it.levels, len(it.get_paths())"),
+    "batches": (
+        "import io, torch, tqdm; data = torch.utils.data.DataLoader(range(4), 2, shuffle=True)\n"
+        "for _ in (it := tqdm.tqdm(enumerate(data), file=io.StringIO())): pass",
+        "it.n, list(it), len(list(data))",
+    ),
     "arrays": ("import numpy as np; np.savez_compressed('a', x=[1], y=[2]); it = np.load('a.npz')", "it['x'], it.f.y, it.files"),
 }
 
@@ -34,6 +41,8 @@ CASES = {
 )
 def test_it_moves_and_behaves_as_before(name):
     made, look = CASES[name]
+    if "torch" in made:
+        pytest.importorskip("torch")
     check_beside_plain([BEGIN, made, MOVE, look, CRASH, look])
 
 

@@ -196,8 +196,10 @@ def _newline(file: io.TextIOWrapper) -> str | None:
 
 def _over(pickler: StatePickler, file: Any, under: Any) -> Any:
     """Over memory, or over a compressed file."""
-    if under is None or file.closed:
+    if under is None:
         return pickler.pin(file, "what it wrote to is gone")
+    if file.closed:
+        return closed, (type(file), vars(under).get("name", "") if compressed.is_one(under) else "", None)
     in_memory = isinstance(under, io.BytesIO)
     if not in_memory and not (compressed.is_one(under) and under.readable() and compressed.path_of(under) is not None):
         return pickler.pin(file, "what it reads or writes is not a regular file")

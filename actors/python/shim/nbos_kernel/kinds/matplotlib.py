@@ -32,7 +32,7 @@ _DRAWN = frozenset({"toolbar", "renderer", "_lastKey", "_blit_backgrounds"})
 _CONNECTED = ("toolbar", "toolmanager", "key_press_handler_id", "button_press_handler_id", "scroll_handler_id", "_cidgcf")
 # What an artist notes while it is drawn.
 _NOTED = ("stale", "invalid", "cached", "mouseover", "remove_method", "layout", "renderer", "tight")
-_CACHED = frozenset({"_x", "_y", "_xy", "_subslice", "_transformed_path", "_path", "_dpi", "_original_dpi", "number", "_us_lw"})
+_CACHED = frozenset("_x _y _xy _subslice _transformed_path _path _dpi _original_dpi number _us_lw _contour_generator".split())
 _OF_TRANSFORMS = frozenset({"_invalid", "_inverted", "_parents", "_shorthand_name"})
 _PARTS = "artist.Artist markers.MarkerStyle path.Path".split()
 _HOLDERS = "markers markers.MarkerStyle path.Path transforms.IdentityTransform".split()

@@ -15,6 +15,7 @@ import numpy
 import torch
 
 from nbos_kernel.compat.torch import without_overrides
+from nbos_kernel.internal.kinds.attributes import Attributes
 from nbos_kernel.internal.kinds.twins import TWINS, on_host
 from nbos_kernel.kinds import numpy_memory as arrays
 from nbos_kernel.kinds import torch_compile, torch_small  # noqa: F401 - the first defines kinds
@@ -206,6 +207,16 @@ class Live(Kind):
 
     def stays(self, x: Any) -> str | None:
         return "it works only in the process that made it"
+
+
+class Batches(Attributes):
+    """A progress bar keeps the iterator of its loop."""
+
+    types = ("torch.utils.data.dataloader._SingleProcessDataLoaderIter",)
+
+    def stays(self, batches: Any) -> str | None:
+        is_spent = getattr(vars(batches).get("_sampler_iter"), "gi_frame", self) is None
+        return None if is_spent else "it works only in the process that made it"
 
 
 class Operator(Shown):
