@@ -1,4 +1,4 @@
-"""The end of an outdated copy changes nothing outside its process. Both hosts of these tests have one folder."""
+"""The load and the end of a copy change nothing outside its process. Both hosts of these tests have one folder."""
 
 from __future__ import annotations
 
@@ -26,6 +26,9 @@ class Native(Plain):
     def __init__(self): self.handle = ctypes.c_void_p(8)
     def __getstate__(self): return {'handle': 'described', 'n': self.n}
     def __setstate__(self, state): self.handle, self.n = ctypes.c_void_p(8), state['n']
+class Writer:
+    def __init__(self, path): self.path = path; io.open(path, 'w').close()
+    def __reduce__(self): return Writer, (self.path,)
 class Homely:
     def __getstate__(self): return os.getpid()
     def __setstate__(self, pid): assert pid == os.getpid()
@@ -114,3 +117,14 @@ def test_an_outdated_copy_frees_its_native_memory(tmp_path):
             session.run(cell)
             follow(session)
         assert session.run(ENDS) == "x"
+
+
+@pytest.mark.heavy
+def test_an_object_whose_copy_would_empty_its_file_stays(tmp_path):
+    with moving(NBOS_CHECK="on") as session:
+        session.run(with_library(tmp_path, LIBRARY), "it = lib.Writer('ends'); lib.note('data'); others = [lib.Slots, lib.io.open]")
+        follow(session)
+        session.move()
+        assert session.run(ENDS) == "data"
+        assert session.pinned() == ["it"] and "would overwrite ends" in session.notices[0]
+        assert session.run("print(others[1], __builtin__.open is others[1] is lib.io.open)") == "<built-in function open> True"

@@ -27,6 +27,15 @@ CASES = {
     ),
     "text": ("with gzip.open('a.gz', 'wt') as it: it.write('a')", "it.closed, it.name, error(it.flush)[:10]"),
     "contours": ("from matplotlib.figure import Figure; it = Figure().gca().contourf([[0, 1], [2, 3]])", "it.levels, len(it.get_paths())"),
+    "images": (
+        "import numpy as np; from PIL import Image; it = Image.fromarray(np.eye(2, dtype='u1')); few = it.convert('RGBA').quantize(2)",
+        "it.readonly, it.tobytes(), few.getpalette('RGBA'), few.convert('RGBA').tobytes()",
+    ),
+    "palette": (
+        "from PIL import Image; Image.new('RGB', (1, 2), 'teal').quantize().save('a.png'); it = Image.open('a.png'); it.load()\n"
+        "bare = Image.new('P', (1, 1))",
+        "it.format, it.convert('RGB').tobytes(), bare.getpalette(), bare.convert('RGB').tobytes()",
+    ),
     "batches": (
         "import io, torch, tqdm; data = torch.utils.data.DataLoader(range(4), 2, shuffle=True)\n"
         "for _ in (it := tqdm.tqdm(enumerate(data), file=io.StringIO())): pass",

@@ -24,7 +24,7 @@ from nbos_kernel.graph.pickler import (
 )
 from nbos_kernel.graph.salvage import Salvager
 from nbos_kernel.graph.walk import Facts
-from nbos_kernel.internal.graph import destructors
+from nbos_kernel.internal.graph import destructors, overwrites
 from nbos_kernel.internal.graph.stale import passes
 from nbos_kernel.internal.kinds import parts
 from nbos_kernel.internal.objects import orders, scanner
@@ -204,7 +204,8 @@ class Codec:
 
         first = unpickler(Persistent(self.tags()))
         try:
-            _, variables, made = first.load()
+            with overwrites.refused():
+                _, variables, made = first.load()
         except BaseException:
             destructors.disarm(list(first.memo.copy().values()))
             raise

@@ -25,6 +25,7 @@ import cloudpickle as cloudpickle_package
 import nbos_kernel.extras  # noqa: F401 - its files say what is known of their kinds
 from nbos_kernel.compat import cloudpickle
 from nbos_kernel.graph.walk import Facts, Walker
+from nbos_kernel.internal.graph import overwrites
 from nbos_kernel.internal.kinds import additions, interned
 from nbos_kernel.internal.kinds.identities import IDENTITIES, identity_of
 from nbos_kernel.internal.objects import exports, layouts, orders
@@ -506,7 +507,7 @@ class StateUnpickler(pickle.Unpickler):
         if name == "_builtin_type":
             return codes.builtin_type
         try:
-            return super().find_class(module, name)
+            return overwrites.meet(module, super().find_class(module, name))
         except AttributeError as error:
             # A class that has one method from a newer version of the standard library is whole without it, and others wait for the class.
             if module.partition(".")[0] not in sys.stdlib_module_names:

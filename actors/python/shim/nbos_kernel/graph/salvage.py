@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from nbos_kernel.compat import stdlib
+from nbos_kernel.internal.graph import overwrites
 from nbos_kernel.objects import codes, rebuild
 from nbos_kernel.objects.pins import Pin, PinnedError, Placeholder, Recipe, absent, pin_of, recipe_of
 from nbos_kernel.objects.rebuild import ClassNotReady
@@ -39,7 +40,7 @@ class Salvager(_Base):
         if name == "_builtin_type":
             return codes.builtin_type
         try:
-            return super().find_class(module, name)
+            return overwrites.meet(module, super().find_class(module, name))
         except Exception as error:  # a library that fails while it is imported
             if not self._name.isidentifier():
                 raise  # Python itself would trip over a placeholder among its warning filters, handlers or hooks

@@ -14,6 +14,7 @@ from nbos_kernel.kinds.pickle_hooks import set_whole
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.digests import attributes
 from nbos_kernel.objects.kind import Found, Kind
+from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -24,16 +25,19 @@ _SMALL, _PLAIN = 1 << 18, ATOMS | {dict}
 
 
 class Opened(Kind):
-    """Its hook reads the pixels, and leaves out all else that the file has told."""
+    """The hook of an image reads the pixels. It leaves out all else that a file has told, and makes the palette anew."""
 
-    types = ("PIL.ImageFile.ImageFile",)
+    types = ("PIL.Image.Image",)
 
     def reduce(self, pickler: StatePickler, image: Any) -> Any:
         reduced = pickler.ordinary(image)
         if len(reduced) < 3:
             return reduced  # it is pinned
         rest = {name: it for name, it in vars(image).items() if name not in ("im", "_im", "map")}
-        return *reduced[:2], (None, reduced[2], rest), None, None, set_whole
+        if image.mode[:1] != "P" or Context.has_older_nodes:
+            return *reduced[:2], (None, reduced[2], {name: it for name, it in rest.items() if name != "palette"}), None, None, set_whole
+        mode = image.im.getpalettemode()
+        return *reduced[:2], (with_palette, (reduced[2], image.im.getpalette(mode, mode), mode), rest), None, None, set_whole
 
     def digest(self, image: Any) -> Found:
         return f"image {image.mode} {image.size}", attributes(image, frozenset({"map"}))
@@ -77,6 +81,14 @@ def _read(pixels: Any, take: Callable[[bytes], None]) -> bool:
 def _as_in_memory(mode: str) -> str:
     """The encoder copies this form fastest."""
     return "RGBX" if mode == "RGB" else mode
+
+
+@stored("PIL.with_palette")
+def with_palette(image: Any, state: tuple[Any, bytes, str]) -> None:
+    """The pixels have a palette of their own. The hook drops its transparency, and may leave it to be set later."""
+    image.__setstate__(state[0])
+    image.putpalette(*state[1:])
+    Image.Image.load(image)
 
 
 @stored("PIL.small")
