@@ -20,6 +20,7 @@ CASES = {
     "pool": ("with mp.Pool(2) as it: job = it.map_async(int, '12'); job.wait()", POOL),
     "joined pool": ("it = mp.Pool(2); job = it.apply_async(int, '1'); it.close(); it.join()", POOL + ", it.terminate()"),
     "pool of threads": ("with mp.ThreadPool(2) as it: job = it.apply_async(int, '1'); job.wait()", POOL),
+    "thread": ("it, new = threading.Thread(), threading.Thread(); it.start(); it.join()", "it.is_alive(), it.join(), error(new.join)"),
     "cursors": (
         "db = sqlite3.connect(''); db.execute('create table t(a)'); it = db.execute('insert into t values (5), (6)')\n"
         "rows = db.execute('select a from t'); db.close()",

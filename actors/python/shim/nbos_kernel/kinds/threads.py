@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _thread
 import concurrent.futures
 import gc
 import queue
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from nbos_kernel.graph.pickler import StatePickler
 
 _LOCK, _RLOCK = type(threading.Lock()), type(threading.RLock())
+_JOIN_SECONDS = 60
 _OWNER = re.compile(r"owner=(\d+) count=(\d+)")
 
 
@@ -153,6 +155,20 @@ class Thread(Named):
         if thread is threading.main_thread():
             return threading.main_thread, ()
         return idle_thread, (type(thread),), dict(vars(thread)), None, None, set_local
+
+
+class ThreadHandle(Named):
+    """A thread has one since Python 3.13. Only a thread that has run can give a handle that is done."""
+
+    types = ("_thread._ThreadHandle",)
+
+    def stays(self, handle: Any) -> str | None:
+        return WORKS_HERE if handle.ident and not handle.is_done() else None
+
+    def reduce(self, pickler: StatePickler, handle: Any) -> Any:
+        if not handle.is_done():
+            return type(handle), ()
+        return vars(_thread)["start_joinable_thread"], (int,), _JOIN_SECONDS, None, None, type(handle).join
 
 
 class SimpleQueue(Kind):
