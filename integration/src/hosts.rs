@@ -71,7 +71,8 @@ impl Hosts {
         hosts
     }
 
-    async fn with(extra: &str, disk: Option<u64>) -> Self {
+    /// Hosts with these lines in `cluster.toml`, and perhaps with disks of so many MiB.
+    pub async fn with(extra: &str, disk: Option<u64>) -> Self {
         let mut hosts = Self::prepared(extra, disk);
         hosts.boot_all().await;
         hosts

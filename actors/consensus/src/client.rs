@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nbos_mesh::{Mesh, NodeName, codec};
+use nbos_mesh::{Mesh, NodeName, PeerState, codec};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -67,7 +67,10 @@ impl Client {
     pub async fn ask<A: DeserializeOwned>(&self, request: &impl Serialize) -> Result<A, String> {
         let body = codec::to_bytes(request);
         let mut why = "there are no control nodes".to_owned();
-        for node in &self.nodes() {
+        let mut nodes = self.nodes();
+        // A node that hangs would cost each request its whole time to answer.
+        nodes.sort_by_cached_key(|node| matches!(self.mesh.peer_state(node), PeerState::Suspected));
+        for node in &nodes {
             match self.call(node, body.clone()).await {
                 Ok(answer) => return codec::decode_any_size(&answer).map_err(|error| error.to_string()),
                 Err(reason) => why = reason,

@@ -41,18 +41,12 @@ pub async fn publish_after_cell(
 }
 
 impl Files {
-    /// Places one version of a file, which the index had at its version `as_of`. A gateway's directory and a session's can hold the same
-    /// file, and each is brought up to date by itself. Neither may take back what the other has placed, or what a cell has done since.
-    pub(crate) fn place_in_turn(&self, name: &Name, known: &Known, as_of: u64, place: &dyn Fn() -> Placed) -> Placed {
+    /// Places one version of a file, once. A gateway's directory and a session's can hold the same file, and each is brought up to date
+    /// by itself. The second of them would take back what a cell or a gateway has done since and has yet to publish.
+    pub(crate) fn place_in_turn(&self, name: &Name, known: &Known, place: &dyn Fn() -> Placed) -> Placed {
         let _turn = self.0.had.turn(name);
-        // This is asked first, because a cell's files are noted before it ends.
-        let cell_runs = self.0.workers.may_have_written(&self.path(name), i64::MAX);
-        let had = self.0.had.version(name);
-        if had > as_of {
+        if self.0.had.version(name) >= known.version {
             return Placed::Here;
-        }
-        if cell_runs && had >= known.version {
-            return Placed::Changing;
         }
         let placed = place();
         if matches!(placed, Placed::Here) {

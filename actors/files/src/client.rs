@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nbos_consensus::service::{Client, Handler};
-use nbos_mesh::{Mesh, NodeName};
+use nbos_mesh::{Mesh, NodeName, PeerState};
 use nbos_supervision::{ChildSpec, ScopedTask, spawn_scoped};
 use tokio::time::Instant;
 
@@ -48,6 +48,12 @@ impl IndexClient {
     pub(crate) async fn put(&self, put: Put) -> Result<Taken, String> {
         let deadline = Instant::now() + PUT_WITHIN;
         self.client.ask_until(&FilesRequest::Put(put), deadline).await
+    }
+
+    pub(crate) fn hears_majority(&self) -> bool {
+        let (mesh, nodes) = (self.client.mesh(), self.client.nodes());
+        let is_up = |node: &&NodeName| *node == mesh.local() || matches!(mesh.peer_state(node), PeerState::Up { .. });
+        2 * nodes.iter().filter(is_up).count() > nodes.len()
     }
 
     /// A version that has all changes that were acknowledged before the call.

@@ -1,9 +1,10 @@
-//! Whether a gateway's disk has all that the cluster has acknowledged, and what it lacks otherwise.
+//! Whether a node's disk has all that the cluster has acknowledged, and what it lacks otherwise.
 
 use std::path::Path;
 use std::time::Duration;
 
 use nbos_protocol::Level;
+use nbos_protocol::internal::ErrorCode;
 use tokio::time::{Instant, timeout};
 
 use crate::entry::Kind;
@@ -42,6 +43,17 @@ pub async fn catch_up(files: &Files) -> bool {
         *files.0.cut_off.lock() = (!has_caught_up).then(Instant::now);
     }
     has_caught_up
+}
+
+/// Puts into a directory every change that was acknowledged before the call. Gives a notice where this host cannot be sure of that.
+pub async fn bring_for_cell(files: &Files, folder: &Path) -> Option<String> {
+    // Sessions go on without the control nodes, so no cell waits for those that are known to be away.
+    let is_sure = files.0.index.hears_majority() && catch_up(files).await;
+    if !files.is_current(folder) {
+        files.bring(folder).await;
+    }
+    let why = "this host may lack the newest files, because the control nodes do not answer";
+    (!is_sure).then(|| ErrorCode::FileNotHere.error(why).to_string())
 }
 
 /// Compares a path below a directory that was brought. It waits for the disk.

@@ -181,7 +181,7 @@ impl Files {
             obstacle = Some(error.to_string());
         }
         let (files, at) = (self.clone(), folder.to_owned());
-        let placed = blocking(move || files.place(&at, wanted, version, obstacle.as_deref())).await;
+        let placed = blocking(move || files.place(&at, wanted, obstacle.as_deref())).await;
         let mut lacks = here.lacks.lock();
         *lacks = Lacks {
             files: placed,
@@ -483,7 +483,6 @@ impl Files {
         &self,
         folder: &Path,
         wanted: Vec<(Name, Known)>,
-        as_of: u64,
         obstacle: Option<&str>,
     ) -> BTreeMap<Name, Option<String>> {
         let here = self.folder(folder);
@@ -516,7 +515,7 @@ impl Files {
         let paths = versions.iter().map(|(path, (_, known))| (path.clone(), known.clone()));
         let in_turn = |path: &Path, place: &dyn Fn() -> Placed| {
             let (name, known) = versions[path];
-            self.place_in_turn(name, known, as_of, place)
+            self.place_in_turn(name, known, place)
         };
         for (path, placed) in placer.put_all(paths.collect(), in_turn) {
             let Some((name, _)) = versions.get(&path) else {

@@ -53,7 +53,7 @@ pub use shelf::Shelf;
 pub mod internal {
     pub use crate::arrivals::publish_after_cell;
     pub use crate::backup::{restore_own_directory, staying_elsewhere};
-    pub use crate::current::{Difference, catch_up, difference};
+    pub use crate::current::{Difference, bring_for_cell, catch_up, difference};
     pub use crate::share::{Extent, is_in_running_cell, share};
     pub use crate::uploads::{Collect, Forwarded, Reply, Route, collector};
 }

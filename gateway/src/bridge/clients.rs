@@ -26,8 +26,8 @@ struct Client {
     /// The client has closed `socket` itself.
     said_farewell: bool,
     seen: Seen,
-    /// The `msg_id`s of its last answered requests.
-    answered: VecDeque<String>,
+    /// The `msg_id`s of its last answered requests, and whether each was sent through this gateway.
+    answered: VecDeque<(String, bool)>,
     acquaintance: Acquaintance,
 }
 
@@ -158,25 +158,28 @@ impl Clients {
     }
 
     /// A request is answered. `false` when its client has that answer, or is gone.
-    pub(crate) fn answer(&mut self, id: ClientId, msg_id: &str) -> bool {
+    pub(crate) fn answer(&mut self, id: ClientId, msg_id: &str, was_asked: bool) -> bool {
         let Some(client) = self.map.get_mut(&id) else {
             return false;
         };
-        if client.answered.iter().any(|answered| answered == msg_id) {
+        if client.answered.iter().any(|(answered, _)| answered == msg_id) {
             return false;
         }
-        client.answered.push_back(msg_id.to_owned());
+        client.answered.push_back((msg_id.to_owned(), was_asked));
         if client.answered.len() > REMEMBERED_REPLIES {
             client.answered.pop_front();
         }
         true
     }
 
-    /// The client sends a request, perhaps once more: it is to have an answer to this one.
-    pub(crate) fn ask(&mut self, id: ClientId, msg_id: &str) {
-        if let Some(client) = self.map.get_mut(&id) {
-            client.answered.retain(|answered| answered != msg_id);
-        }
+    /// The client sends a request, perhaps once more: it is to have an answer to this one. True when the request has crossed its reply,
+    /// which the executor tells a returning client unasked.
+    pub(crate) fn ask(&mut self, id: ClientId, msg_id: &str) -> bool {
+        let earlier = self.map.get_mut(&id).and_then(|client| {
+            let position = client.answered.iter().position(|(answered, _)| answered == msg_id)?;
+            client.answered.remove(position)
+        });
+        earlier.is_some_and(|(_, was_asked)| !was_asked)
     }
 
     /// Who is connected, for the executor, which is told of new clients.

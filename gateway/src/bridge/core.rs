@@ -199,8 +199,8 @@ impl Core {
     }
 
     fn client_sent(&mut self, now: Millis, client: ClientId, inbound: Inbound, actions: &mut Vec<Action>) {
-        self.clients.ask(client, &inbound.fields.msg_id);
-        if let Err(full) = self.pending.push(now, client, inbound) {
+        let has_reply = self.clients.ask(client, &inbound.fields.msg_id);
+        if let Err(full) = self.pending.push(now, client, inbound, has_reply) {
             let Inbound {
                 channel,
                 fields,
@@ -427,14 +427,15 @@ impl Core {
             if msg_type == "execute_reply" && !self.clients.has_listener() {
                 actions.push(Action::Save);
             }
-            if let Some(request) = self.pending.answered(client, &asked) {
+            let request = self.pending.answered(client, &asked);
+            if let Some(request) = &request {
                 if !self.pending.is_empty() && is_failure(&message) {
-                    self.pending.stop_behind(&request);
+                    self.pending.stop_behind(request);
                 }
                 // The kernel works, so the next failure is a new one and begins with short pauses.
                 self.repeats.changed();
             }
-            if Kind::is_tracked_reply(&msg_type) && !self.clients.answer(client, &asked) {
+            if Kind::is_tracked_reply(&msg_type) && !self.clients.answer(client, &asked, request.is_some()) {
                 return;
             }
         }
@@ -502,7 +503,7 @@ impl Core {
 
     fn fail(&mut self, request: Request, failure: Failure, actions: &mut Vec<Action>) {
         self.pending.stop_behind(&request);
-        if request.kind == Kind::Execute && self.clients.answer(request.client, &request.fields.msg_id) {
+        if request.kind == Kind::Execute && self.clients.answer(request.client, &request.fields.msg_id, true) {
             actions.push(Action::Fail {
                 client: request.client,
                 request: request.message,

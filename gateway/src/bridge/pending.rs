@@ -97,6 +97,8 @@ pub(crate) struct Request {
     subshell: Option<String>,
     /// A cell that was sent before this one has failed.
     is_stopped: bool,
+    /// Its client was given its reply before it came.
+    has_reply: bool,
     /// The epoch of the last executor that has taken it.
     queued_in: Option<Epoch>,
 }
@@ -126,7 +128,13 @@ impl Pending {
     }
 
     /// Adds a request at the end. The same one of the same client, still unanswered, is kept once.
-    pub(crate) fn push(&mut self, now: Millis, client: ClientId, inbound: Inbound) -> Result<(), Box<Full>> {
+    pub(crate) fn push(
+        &mut self,
+        now: Millis,
+        client: ClientId,
+        inbound: Inbound,
+        has_reply: bool,
+    ) -> Result<(), Box<Full>> {
         let kind = Kind::of(inbound.channel, &inbound.fields.msg_type);
         if kind.is_kept() && self.position(client, &inbound.fields.msg_id).is_some() {
             return Ok(());
@@ -153,6 +161,7 @@ impl Pending {
             may_pass_the_log: subshell.is_some(),
             subshell,
             is_stopped: false,
+            has_reply,
             queued_in: None,
             seq: self.next_seq,
             client,
@@ -424,10 +433,11 @@ impl Request {
         self.kind == Kind::Execute && other.seq < self.seq && other.subshell == self.subshell
     }
 
-    /// A cell that is stopped itself stops no other: their client has sent them after it saw the error.
+    /// A cell that is stopped itself, or that has its reply, stops no other: their client has sent them after it saw the error.
     fn stops_queue(&self) -> bool {
         self.kind == Kind::Execute
             && !self.is_stopped
+            && !self.has_reply
             && self.phase != Phase::Abandoned
             && stops_on_error(&self.message)
     }

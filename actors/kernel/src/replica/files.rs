@@ -10,13 +10,14 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
-use nbos_files::internal::publish_after_cell;
+use nbos_files::internal::{bring_for_cell, publish_after_cell};
 use nbos_files::{CellNotes, Files, Shelf, Waits};
 use nbos_protocol::internal::{ErrorCode, Pin, PinKind, set_meta};
 use nbos_protocol::{Channel, JupyterMessage, RequestMeta};
 use nbos_python::internal::{Capture, Envelope, ProcessEvent, ReportedPin, ShimOrder};
 use nbos_python::{Answer, Captured, ChildId, Chunks, Group, KernelEnv, Owner, Question};
 use nbos_supervision::SpawnTask;
+use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
 use self::environment::{variables, working_dir};
@@ -63,6 +64,15 @@ struct Held {
     cell: JupyterMessage,
     meta: RequestMeta,
     behind: Vec<JupyterMessage>,
+    /// The wait ends when this is dropped.
+    waiting: Option<oneshot::Sender<()>>,
+}
+
+/// What a cell is told about its directory after the wait for it.
+#[derive(Debug, Default)]
+pub(super) struct Brought {
+    doubt: Option<String>,
+    leftovers: Option<String>,
 }
 
 impl WorkingDirectory {
@@ -156,53 +166,74 @@ impl WorkingDirectory {
         };
         // A cell is cut with its process, so only the first cell of a process can find what it has left.
         let is_first = !std::mem::replace(&mut self.is_searched, true);
-        if !is_first && files.is_current(&folder) {
-            return self.begin(cx, process, cell, meta, None);
-        }
+        let (waiting, interrupted) = oneshot::channel();
         let (behind, notes) = (Vec::new(), CellNotes::of_node(&cx.services.spill));
-        self.held = Some(Held { cell, meta, behind });
+        self.held = Some(Held {
+            cell,
+            meta,
+            behind,
+            waiting: Some(waiting),
+        });
         cx.pipe(async move {
-            files.bring(&folder).await;
+            let doubt = tokio::select! {
+                doubt = bring_for_cell(&files, &folder) => doubt,
+                _ = interrupted => return Message::FilesHere(child, Brought::default()),
+            };
             let leftovers = match is_first {
                 true => files.leftovers(&folder, notes).await,
                 false => None,
             };
-            Message::FilesHere(child, leftovers)
+            Message::FilesHere(child, Brought { doubt, leftovers })
         });
     }
 
+    /// A signal cannot reach a cell that waits here, so that cell goes to the process at once, which runs none of its code.
+    pub(super) fn interrupt(&mut self) {
+        if let Some(held) = &mut self.held {
+            (held.waiting, self.is_searched) = (None, false);
+        }
+    }
+
     /// The directory is ready for the cell that waits for it.
-    pub(super) fn files_are_here(&mut self, cx: &Context, process: &Process, leftovers: Option<String>) {
+    pub(super) fn files_are_here(&mut self, cx: &Context, process: &Process, brought: Brought) {
         let Some(held) = self.held.take() else { return };
-        self.begin(cx, process, held.cell, held.meta, leftovers);
-        for message in held.behind {
+        let mut cell = self.begin(cx, held.cell, held.meta, brought);
+        if held.waiting.is_none() {
+            set_meta(&mut cell, "interrupted", true.into());
+        }
+        for message in std::iter::once(cell).chain(held.behind) {
             self.send(cx, process, Channel::Shell, message);
         }
     }
 
+    /// Notes that the cell writes from now on, and gives it with the news of its directory.
     fn begin(
         &mut self,
         cx: &Context,
-        process: &Process,
         mut cell: JupyterMessage,
         mut meta: RequestMeta,
-        leftovers: Option<String>,
-    ) {
-        let Some((files, folder)) = &self.files(cx) else { return };
+        brought: Brought,
+    ) -> JupyterMessage {
+        let Some((files, folder)) = &self.files(cx) else {
+            meta.write(&mut cell);
+            return cell;
+        };
         let mut notices = files.notices(folder, self.told);
         meta.files.extend(notices.iter().map(ToString::to_string));
-        meta.files.extend(leftovers);
+        meta.files
+            .extend(brought.leftovers.into_iter().chain(brought.doubt.clone()));
         self.told = files.version();
         meta.packages = self.shelf.as_ref().and_then(Shelf::visit);
         meta.write(&mut cell);
         // Any cell may read an outdated file, so the process shows that notice each time, and the others once.
         notices.retain(|notice| notice.code == ErrorCode::CellHasOlderFile);
-        if !notices.is_empty() {
-            set_meta(&mut cell, "repeated", notices.iter().map(ToString::to_string).collect());
+        let repeated: Vec<String> = notices.iter().map(ToString::to_string).chain(brought.doubt).collect();
+        if !repeated.is_empty() {
+            set_meta(&mut cell, "repeated", repeated.into());
         }
         files.writes(&cx.session(), true);
         CellNotes::of_node(&cx.services.spill).begin(&cx.session(), folder);
-        self.send(cx, process, Channel::Shell, cell);
+        cell
     }
 
     /// The process has found these files changed, and waits until others can have them.

@@ -42,7 +42,7 @@ pub(super) enum Message {
         lease: Result<super::leases::Granted, CodedError>,
     },
     /// The directory of this process has what other hosts have. The text names what a cut cell has left there.
-    FilesHere(ChildId, Option<String>),
+    FilesHere(ChildId, super::files::Brought),
     /// Another session needs GPUs that this process has used.
     GpusWanted(ChildId),
     /// The other session still needs them, and a look at this time has found the process there with more than a context.

@@ -183,7 +183,7 @@ impl State {
             | Message::Back(id, _)
                 if process.id() != Some(id) => {}
             Message::Child(envelope) => self.process_event(envelope.event),
-            Message::FilesHere(_, leftovers) => self.directory.files_are_here(cx, process, leftovers),
+            Message::FilesHere(_, brought) => self.directory.files_are_here(cx, process, brought),
             Message::GpusBlocked(_, at) if self.cuda.was_vacating(at) => {}
             Message::GpusWanted(_) | Message::GpusBlocked(..) => self.step(Event::GpusWanted),
             Message::GpusSpared(_) => self.step(Event::GpusSpared),

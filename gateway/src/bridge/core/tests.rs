@@ -7,7 +7,8 @@ mod unsteady;
 
 use std::collections::BTreeMap;
 
-use nbos_protocol::{CellOutput, Cursor, Epoch, HeaderFields, JupyterMessage, KernelId, Origin};
+use nbos_protocol::internal::QueueMeta;
+use nbos_protocol::{CellOutput, Cursor, Epoch, HeaderFields, JupyterMessage, KernelId, Origin, RequestMeta};
 use serde_json::json;
 
 use super::super::event::Health;
@@ -465,4 +466,32 @@ fn a_client_that_sends_a_cell_again_after_its_last_output_gets_all_outputs_befor
         "clear_output status execute_input stream status execute_reply"
     );
     assert!(core.pending.is_empty());
+}
+
+#[test]
+fn a_cell_that_has_crossed_its_error_stops_no_later_cell() {
+    // A cell that was refused at this gateway runs when it is sent again, and may fail again.
+    for (was_sent_here, expected) in [(false, None), (true, Some("a"))] {
+        let mut core = subscribed();
+        let submit = |core: &mut Core, id| {
+            let (ticket, ..) = submits(&send(core, 1, id, "execute_request")).remove(0);
+            let answer = Answer::Reply(KernelReply::Accepted);
+            core.step(1, Event::Submitted { ticket, answer });
+        };
+        if was_sent_here {
+            submit(&mut core, "a");
+        }
+        let mut error = child_of(&request("a", "execute_request").message, "execute_reply");
+        error.content = json!({"status": "error"}).to_string().into();
+        core.reply(CLIENT, Channel::Shell, error.clone(), &mut Vec::new());
+        submit(&mut core, "a");
+        send(&mut core, 1, "b", "execute_request");
+        let place = |core: &Core| {
+            let message = core.pending.with_place(core.pending.next_waiting().unwrap());
+            QueueMeta::of(&RequestMeta::of(&message))
+        };
+        assert_eq!(place(&core).after.as_deref(), expected);
+        core.reply(CLIENT, Channel::Shell, error, &mut Vec::new());
+        assert_eq!(place(&core).is_stopped, was_sent_here);
+    }
 }

@@ -2,6 +2,7 @@
 
 mod arrivals;
 mod backups;
+mod lagging;
 mod limits;
 mod renames;
 mod returning;

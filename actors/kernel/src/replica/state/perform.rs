@@ -106,7 +106,10 @@ impl State {
                 self.process.start(cx, given, self.directory.project(cx, core), chunks);
             }
             ChildCommand::Kill => self.end_process("ended on purpose: it did not hold the session's state"),
-            ChildCommand::Interrupt => process.handle().into_iter().for_each(ProcessHandle::interrupt),
+            ChildCommand::Interrupt => {
+                process.handle().into_iter().for_each(ProcessHandle::interrupt);
+                self.directory.interrupt();
+            }
             ChildCommand::Run {
                 message,
                 mut meta,

@@ -285,8 +285,7 @@ class Kernel(TurnKernel):
             return
         what = {"kind": "cell", "msg_id": parent["header"]["msg_id"], "scrub": None}
         self._side_send(what, self._capture.nothing(), time.perf_counter())
-        reply = self._error_reply(ValueError("the execute_request has no code"))
-        self.session.send(stream, "execute_reply", reply, parent, ident)
+        self.session.send(stream, "execute_reply", self._error_reply(ValueError("the execute_request has no code")), parent, ident)
 
     async def do_execute(
         self,
@@ -305,7 +304,7 @@ class Kernel(TurnKernel):
                     return dict(await super().do_execute(code, silent, False, user_expressions, allow_stdin, cell_id=cell_id))
             except Failed as error:
                 return self._error_reply(error)
-        header = self.get_parent()["header"]
+        header, metadata = self.get_parent()["header"], self.get_parent().get("metadata")
         # ipykernel's debugger sends itself a cell when it starts; no client and no replica knows of it.
         request = header["msg_id"] if header.get("session") != self.session.session else None
         if request is not None and isinstance(getattr(self, "debugger", None), Debugger):
@@ -314,14 +313,14 @@ class Kernel(TurnKernel):
         self._asking = code if script.BEGINS in code else ""
         with self._count_lock:
             self._running += 1
-        BOOK.ended = frozenset(told.texts(self.get_parent().get("metadata"), "ended"))
-        self._state.packages.shelved = told.value(self.get_parent().get("metadata"), "packages")
-        self._renames.follow(told.value(self.get_parent().get("metadata"), "renamed"))
-        self._state.stale.is_understood = OPENED.is_understood = not told.value(self.get_parent().get("metadata"), "older_nodes")
+        BOOK.ended = frozenset(told.texts(metadata, "ended"))
+        self._state.packages.shelved = told.value(metadata, "packages")
+        self._renames.follow(told.value(metadata, "renamed"))
+        self._state.stale.is_understood = OPENED.is_understood = not told.value(metadata, "older_nodes")
         rebuild.Context.has_older_nodes = not OPENED.is_understood
         self._main_plan = self._capture.begin()
         self._extensions.news()  # earlier installations are not this cell's
-        self._capture.hear(*(told.texts(self.get_parent().get("metadata"), key) for key in ("files", "repeated")))
+        self._capture.hear(*(told.texts(metadata, key) for key in ("files", "repeated")))
         self._numbered = store_history and not silent
         self._check.cell_begins(warn if self._numbered else None)
         for expression in (user_expressions or {}).values():
@@ -330,6 +329,7 @@ class Kernel(TurnKernel):
             with self._gpus(request, [code, *map(str, (user_expressions or {}).values())]) as errors:
                 with self._saver.cell(code, is_numbered=self._numbered), self._courier.cell():
                     try:
+                        told.raise_interrupt(metadata, self.shell)
                         self._shield.arm()
                         reply = await super().do_execute(
                             code, silent, store_history, user_expressions, allow_stdin, cell_meta=cell_meta, cell_id=cell_id

@@ -16,6 +16,14 @@ def texts(metadata: Any, key: str) -> list[str]:
     return [it for it in told if isinstance(it, str)] if isinstance(told, list) else []
 
 
+def raise_interrupt(metadata: Any, shell: Any) -> None:
+    """A cell may have been interrupted while its replica waited for files."""
+    if value(metadata, "interrupted"):
+        error = KeyboardInterrupt("interrupted before the code ran")
+        shell.showtraceback((KeyboardInterrupt, error, None), exception_only=True)
+        raise error
+
+
 def is_an_action(content: Any) -> bool:
     """Whether the content of a comm's message may run code of the notebook. A page that is opened only asks for the state of widgets."""
     data = content.get("data") if isinstance(content, dict) else None

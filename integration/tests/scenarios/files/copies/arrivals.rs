@@ -105,3 +105,22 @@ async fn a_listing_does_not_take_back_a_file_that_a_running_cell_has_given_an_ol
     }
     hosts.end().await;
 }
+
+#[tokio::test]
+async fn a_cell_does_not_bring_back_a_file_whose_deletion_has_yet_to_be_published() {
+    if is_done() {
+        return;
+    }
+    let hosts = Hosts::with_disks(50).await;
+    let ([a, b, _], (_, mut cells)) = (Gateway::all(&hosts), project(&hosts, "p").await);
+    let (_, mut other) = project(&hosts, "q").await;
+    b.save("p/job", "work").await;
+    assert_eq!(a.read("p/job").await, "work");
+    // A cell publishes nothing outside of its folder, so this leaves the disk as a gateway has it in the middle of a rename.
+    other.ok("os.rename('../p/job', '../p/done')").await;
+    assert_eq!(
+        cells.value("[os.path.exists(it) for it in ['job', 'done']]").await,
+        json!([false, true])
+    );
+    hosts.end().await;
+}
