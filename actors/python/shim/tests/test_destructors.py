@@ -128,3 +128,10 @@ def test_an_object_whose_copy_would_empty_its_file_stays(tmp_path):
         assert session.run(ENDS) == "data"
         assert session.pinned() == ["it"] and "would overwrite ends" in session.notices[0]
         assert session.run("print(others[1], __builtin__.open is others[1] is lib.io.open)") == "<built-in function open> True"
+
+
+@pytest.mark.parametrize("made", ["proxy(it, ", "WeakMethod(it.work, "])
+def test_the_callback_of_any_weak_reference_moves_and_runs_once(made):
+    begin = "import weakref\nclass It:\n    def work(self): pass\nit = It(); open('ends', 'w').close()"
+    watch = f"box = [weakref.{made}lambda _: print('x', file=open('ends', 'a'), flush=True))]"
+    check_beside_plain([begin, watch, MOVE, "it.n = 1", MOVE, ENDS, "it.n = 2", CRASH, ENDS, "del it", ENDS])

@@ -42,6 +42,10 @@ CASES = {
         "for _ in (it := tqdm.tqdm(enumerate(data), file=io.StringIO())): pass",
         "it.n, list(it), len(list(data))",
     ),
+    "closed": (
+        "import lzma; it = [opens('a', 'wt', encoding='latin1', errors='replace') for opens in (open, lzma.open)]; [f.close() for f in it]",
+        "[(f.closed, f.encoding, f.errors) for f in it]",
+    ),
     "arrays": ("import numpy as np; np.savez_compressed('a', x=[1], y=[2]); it = np.load('a.npz')", "it['x'], it.f.y, it.files"),
 }
 

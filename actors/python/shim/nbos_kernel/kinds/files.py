@@ -44,7 +44,7 @@ class OpenFile(Kind):
             return _buffered(file)
         name, mode = getattr(file, "name", None), getattr(file, "mode", "r")
         if file.closed:  # the pipe of a process has no mode
-            return closed, (type(file), name if isinstance(name, (str, bytes, int)) else "", getattr(file, "mode", None))
+            return closed, (type(file), name if isinstance(name, (str, bytes, int)) else "", getattr(file, "mode", None), *_codec(file))
         path = path_of(file, name)
         if path is None:
             return pickler.pin(file, "it is not a regular file")
@@ -199,7 +199,7 @@ def _over(pickler: StatePickler, file: Any, under: Any) -> Any:
     if under is None:
         return pickler.pin(file, "what it wrote to is gone")
     if file.closed:
-        return closed, (type(file), vars(under).get("name", "") if compressed.is_one(under) else "", None)
+        return closed, (type(file), vars(under).get("name", "") if compressed.is_one(under) else "", None, *_codec(file))
     in_memory = isinstance(under, io.BytesIO)
     if not in_memory and not (compressed.is_one(under) and under.readable() and compressed.path_of(under) is not None):
         return pickler.pin(file, "what it reads or writes is not a regular file")
@@ -210,6 +210,10 @@ def _over(pickler: StatePickler, file: Any, under: Any) -> Any:
     position = _told(file, lambda: io.TextIOWrapper(again(), file.encoding, file.errors, newline=_newline(file)))
     file.flush()
     return over_memory, (under, file.encoding, file.errors, file.line_buffering, position, _newline(file), file.write_through)
+
+
+def _codec(file: Any) -> tuple[str | None, ...]:
+    return (file.encoding, file.errors) if type(file) is io.TextIOWrapper and not Context.has_older_nodes else ()
 
 
 def _buffered(file: Any) -> Any:
@@ -261,13 +265,13 @@ def closed_in_memory(cls: type) -> Any:
 
 
 @stored("files.closed")
-def closed(cls: type, name: Any, given: str | None) -> Any:
-    """A closed file object; its name and mode are all that is left of it."""
+def closed(cls: type, name: Any, given: str | None, encoding: str | None = None, errors: str | None = None) -> Any:
+    """A closed file object; its name, mode and encoding are all that is left of it."""
     mode = given or "r"
     raw = io.FileIO(os.open(os.devnull, os.O_RDWR), "".join(it for it in mode if it in "rwax+"))
     made: Any = raw
     if cls is io.TextIOWrapper:
-        made = io.TextIOWrapper(io.BufferedReader(raw) if raw.readable() else io.BufferedWriter(raw))
+        made = io.TextIOWrapper(io.BufferedReader(raw) if raw.readable() else io.BufferedWriter(raw), encoding, errors)
         if given is not None:
             made.mode = mode
     elif cls is not io.FileIO:

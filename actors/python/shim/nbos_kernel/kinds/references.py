@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.internal.kinds import additions
 from nbos_kernel.objects.kind import Found, Kind
+from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.settings.modules import is_of_notebook
 from nbos_kernel.stored import stored
 
@@ -27,9 +28,7 @@ class Reference(Kind):
         return [reference(), *below] if type(reference) is weakref.ref else below
 
     def walk(self, walker: Walker, reference: Any) -> None:
-        if is_listener(reference) and (target := reference()) is not None:
-            walker.found.mortals.append(weakref.ref(target))
-        walker.push(*self.children(reference))
+        _walk(walker, reference, weakref.ref.__call__(reference), self.children(reference))
 
     def reduce(self, pickler: StatePickler, reference: weakref.ref[Any]) -> Any:
         return refer, (reference(),) if reference.__callback__ is None else (reference(), reference.__callback__)
@@ -47,10 +46,13 @@ class Method(Kind):
     exact = True
 
     def children(self, reference: Any) -> Iterable[Any]:
-        return (reference(),)
+        return reference(), *_callbacks(reference)
+
+    def walk(self, walker: Walker, reference: Any) -> None:
+        _walk(walker, reference, weakref.ref.__call__(reference), self.children(reference))
 
     def reduce(self, pickler: StatePickler, reference: Any) -> Any:
-        return method, (reference(),)
+        return method, (reference(),) if Context.has_older_nodes else tuple(self.children(reference))
 
     def digest(self, reference: Any) -> Found:
         return "reference to a method", [("()", reference())]
@@ -61,10 +63,13 @@ class Proxy(Kind):
     exact = True
 
     def children(self, proxy: Any) -> Iterable[Any]:
-        return (_behind(proxy),)
+        return _behind(proxy), *_callbacks(proxy)
+
+    def walk(self, walker: Walker, proxy: Any) -> None:
+        _walk(walker, proxy, _behind(proxy), self.children(proxy))
 
     def reduce(self, pickler: StatePickler, proxy: Any) -> Any:
-        return stand_for, (_behind(proxy),)
+        return stand_for, (_behind(proxy),) if Context.has_older_nodes else tuple(self.children(proxy))
 
     def reach(self, search: Search, proxy: Any) -> None:
         search.doubt("stands for another object")
@@ -112,7 +117,21 @@ class Finalizer(Kind):
 
 def is_listener(it: Any) -> bool:
     """Whether it is a weak reference that calls the notebook's code. The callbacks of libraries only tidy their own tables."""
-    return type(it) is weakref.ref and it.__callback__ is not None and is_of_notebook(it.__callback__)
+    return bool(_callbacks(it))
+
+
+def _callbacks(it: Any) -> list[Any]:
+    """The notebook's callback of a weak reference, if it has one. A proxy has no attributes of its own, and a `WeakMethod` wraps it."""
+    found = gc.get_referents(it) if type(it) in (weakref.ref, *weakref.ProxyTypes) else []
+    if type(it) is weakref.WeakMethod and it.__callback__ is not None:
+        found = [cell.cell_contents for cell in it.__callback__.__closure__ or ()]
+    return [callback for callback in found if callable(callback) and is_of_notebook(callback)]
+
+
+def _walk(walker: Walker, reference: Any, target: Any, children: Iterable[Any]) -> None:
+    if target is not None and is_listener(reference):
+        walker.found.mortals.append(weakref.ref(target))
+    walker.push(*children)
 
 
 def _behind(proxy: Any) -> Any:
@@ -138,13 +157,13 @@ def refer(target: Any, callback: Any = None) -> weakref.ref[Any]:
 
 
 @stored("references.method")
-def method(target: Any) -> Any:
-    return weakref.WeakMethod(_Gone().method if target is None else target)
+def method(target: Any, callback: Any = None) -> Any:
+    return weakref.WeakMethod(_Gone().method) if target is None else weakref.WeakMethod(target, callback)
 
 
 @stored("references.stand_for")
-def stand_for(target: Any) -> Any:
-    return weakref.proxy(_Gone() if target is None else target)
+def stand_for(target: Any, callback: Any = None) -> Any:
+    return weakref.proxy(_Gone()) if target is None else weakref.proxy(target, callback)
 
 
 @stored("references.empty")

@@ -42,7 +42,7 @@ async fn heavy_a_cell_that_is_interrupted_while_it_waits_for_files_runs_no_code(
         return;
     }
     // A cell waits only for control nodes that its host does not suspect.
-    let patient = "[cluster]\nreplicas = 1\n[mesh]\nsuspect_after_ms = 20000\n";
+    let patient = "[cluster]\nreplicas = 1\n[mesh]\nsuspect_after_ms = 20000\ndown_after_ms = 30000\n";
     let hosts = Hosts::with(patient, Some(50)).await;
     let ((kernel, _), client) = (notebook_on(&hosts, "h1").await, hosts.client_of(&["h1"]));
     let mut cells = kernel.notebook(client.clone());
