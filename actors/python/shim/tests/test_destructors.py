@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from beside import MOVE, check_beside_plain, with_library
+from beside import CRASH, MOVE, check_beside_plain, with_library
 from moving import moving
 
 LIBRARY = """

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import weakref
 from collections.abc import Iterable
+from types import FunctionType
 from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.internal.kinds import additions
@@ -49,6 +50,8 @@ class Method(Kind):
         return reference(), *_callbacks(reference)
 
     def walk(self, walker: Walker, reference: Any) -> None:
+        # The end of the function calls back, like that of the instance.
+        _walk(walker, reference, getattr(reference(), "__func__", None), ())
         _walk(walker, reference, weakref.ref.__call__(reference), self.children(reference))
 
     def reduce(self, pickler: StatePickler, reference: Any) -> Any:
@@ -122,9 +125,9 @@ def is_listener(it: Any) -> bool:
 
 def _callbacks(it: Any) -> list[Any]:
     """The notebook's callback of a weak reference, if it has one. A proxy has no attributes of its own, and a `WeakMethod` wraps it."""
-    found = gc.get_referents(it) if type(it) in (weakref.ref, *weakref.ProxyTypes) else []
-    if type(it) is weakref.WeakMethod and it.__callback__ is not None:
-        found = [cell.cell_contents for cell in it.__callback__.__closure__ or ()]
+    found = gc.get_referents(it) if type(it) in weakref.ProxyTypes else [it.__callback__]
+    if found and type(found[0]) is FunctionType and found[0].__qualname__.startswith("WeakMethod."):
+        found = [cell.cell_contents for cell in found[0].__closure__ or ()]
     return [callback for callback in found if callable(callback) and is_of_notebook(callback)]
 
 
