@@ -21,6 +21,14 @@ CASES = {
     "joined pool": ("it = mp.Pool(2); job = it.apply_async(int, '1'); it.close(); it.join()", POOL + ", it.terminate()"),
     "pool of threads": ("with mp.ThreadPool(2) as it: job = it.apply_async(int, '1'); job.wait()", POOL),
     "thread": ("it, new = threading.Thread(), threading.Thread(); it.start(); it.join()", "it.is_alive(), it.join(), error(new.join)"),
+    "workers": (
+        "import multiprocessing, os\nclass Own(multiprocessing.get_context('fork').Process): pass\n"
+        "it = [cls(target=os._exit, args=(3,)) for cls in (Own, multiprocessing.get_context('spawn').Process, Own)]; it[0].own = [1]\n"
+        "for one in it: one.start(); one.join()\none.close()",
+        "[(w.exitcode, w.is_alive(), w.join(), w.kill(), w.name, w.daemon, error(w.start)) for w in it[:2]], it[0].own, error(one.join)",
+    ),
+    "socket": ("import socket\nwith socket.socket(type=socket.SOCK_DGRAM) as it: it.bind(('127.0.0.1', 0))", "it, error(it.getsockname)"),
+    "map": ("import mmap\nwith mmap.mmap(-1, 9) as it: it[0] = 1", "it.closed, error(it.read)"),
     "cursors": (
         "db = sqlite3.connect(''); db.execute('create table t(a)'); it = db.execute('insert into t values (5), (6)')\n"
         "rows = db.execute('select a from t'); db.close()",

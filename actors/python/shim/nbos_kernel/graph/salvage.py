@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import pickle
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import Any
 
 from nbos_kernel.compat import stdlib
-from nbos_kernel.internal.graph import overwrites
+from nbos_kernel.internal.graph import destructors, overwrites
 from nbos_kernel.objects import codes, rebuild
 from nbos_kernel.objects.pins import Pin, PinnedError, Placeholder, Recipe, absent, pin_of, recipe_of
 from nbos_kernel.objects.rebuild import ClassNotReady
@@ -58,6 +59,22 @@ class Salvager(_Base):
         self._unnamed.append(pin_of(made))
         return made
 
+    def replace(self, half_made: Any, instead: Placeholder) -> None:
+        destructors.disarm([half_made])
+        # Only its parts can refer back to it so far, and they were made after it.
+        for key, known in reversed(self.memo.items()):
+            if known is half_made:
+                self.memo[key] = instead
+                break
+            _redirect(known, half_made, instead)
+        for pile in (self.stack, *self.metastack):
+            _redirect(pile, half_made, instead)
+
+    def give_up(self, half_made: Any, cause: Pin) -> None:
+        """The call for its state has failed. A class and the parts of a setting are in use elsewhere, where no placeholder can stand."""
+        if self._name.isidentifier() and id(half_made) in self.recipes and not issubclass(type(half_made), (type, Placeholder)):
+            self.replace(half_made, self.absent(cause.why, self.recipe(half_made), is_lost=cause.is_lost))
+
     def name_placeholders(self, variable: str) -> None:
         for pin in self._unnamed if variable.isidentifier() else ():
             pin.name = variable
@@ -69,6 +86,18 @@ class Salvager(_Base):
         known.items = list(made) if isinstance(made, (list, set)) else []
         known.pairs = list(made.items()) if isinstance(made, dict) else []
         return known
+
+
+def _redirect(holder: Any, old: Any, new: Any) -> None:
+    """Changes the items or the attributes of `holder`, without running its code."""
+    if type(holder) in (list, dict):
+        for key in [key for key, it in (enumerate(holder) if type(holder) is list else holder.items()) if it is old]:
+            holder[key] = new
+    elif type(holder).__dictoffset__:
+        with suppress(AttributeError, TypeError):
+            # A Bunch is its own `__dict__`.
+            if type(attributes := object.__getattribute__(holder, "__dict__")) is dict:
+                _redirect(attributes, old, new)
 
 
 def _making(opcode: bytes, arguments: int) -> None:
@@ -128,11 +157,7 @@ def _filling(opcode: bytes, marked: bool) -> None:
             recipe = self.recipe(target)
             _note(recipe, opcode, given)
             instead = self.lost(error, recipe)
-            for key, known in self.memo.items():
-                if known is target:
-                    self.memo[key] = instead
-            for pile in (self.stack, *self.metastack):
-                pile[:] = [instead if it is target else it for it in pile]
+            self.replace(target, instead)
             del self.stack[next(at for at, it in enumerate(self.stack) if it is instead) + 1 :]
 
     Salvager.dispatch[opcode[0]] = load
@@ -154,8 +179,9 @@ def _pop(self: Any) -> None:
     """A call whose result is not wanted gave an object its state."""
     top = self.stack[-1] if self.stack else None
     call = recipe_of(top) if isinstance(top, Placeholder) else None
-    if call is not None and len(call.arguments) == 2 and isinstance(call.arguments[0], Placeholder):
-        target = recipe_of(call.arguments[0])
+    if call is not None and len(call.arguments) == 2 and len(self.stack) > 1 and self.stack[-2] is call.arguments[0]:
+        self.give_up(self.stack[-2], pin_of(self.stack[-1]))
+        target = recipe_of(self.stack[-2]) if isinstance(self.stack[-2], Placeholder) else None
         if target is not None:
             target.fill, target.state = call.make, call.arguments[1]
     _Base.dispatch[pickle.POP[0]](self)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import _thread
 import concurrent.futures
 import gc
+import os
 import queue
 import re
 import subprocess
@@ -16,7 +17,7 @@ from nbos_kernel.kinds.instances import instance
 from nbos_kernel.kinds.unpicklable import WORKS_HERE, Apart
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.digests import Named
-from nbos_kernel.objects.kind import Found, Kind, full_name
+from nbos_kernel.objects.kind import Call, Found, Kind, full_name
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -98,6 +99,29 @@ class Process(Apart):
 
     def reduce(self, pickler: StatePickler, process: Any) -> Any:
         return finished_process, (), dict(vars(process)), None, None, set_local
+
+
+class Worker(Named):
+    """A joined process of multiprocessing answers only its parent, and its key to other processes refuses to be pickled."""
+
+    types = ("multiprocessing.process.BaseProcess",)
+
+    def stays(self, worker: Any) -> str | None:
+        own = vars(worker)
+        return None if own.get("_closed") or getattr(own.get("_popen"), "returncode", None) is not None else WORKS_HERE
+
+    def reduce(self, pickler: StatePickler, worker: Any) -> Any:
+        return instance, (type(worker), object), vars(worker) | {"_parent_pid": Call(os.getpid), "_config": {"daemon": worker.daemon}}
+
+
+class WorkerHandle(Named):
+    types = ("multiprocessing.popen_fork.Popen",)
+
+    def stays(self, handle: Any) -> str | None:
+        return WORKS_HERE if handle.returncode is None else None
+
+    def reduce(self, pickler: StatePickler, handle: Any) -> Any:
+        return instance, (type(handle), object), {"returncode": handle.returncode, "pid": handle.pid, "finalizer": None}
 
 
 class Executor(Apart, Named):
