@@ -15,7 +15,8 @@ async fn heavy_a_cell_reads_the_newest_file_or_is_told_that_it_may_not() {
     let ([_, b, _], (kernel, _)) = (Gateway::all(&hosts), notebook_on(&hosts, "h1").await);
     let mut cells = kernel.notebook(hosts.client_of(&["h1"]));
     let read = || Execute::new("print(open('job').read(), end='')");
-    cells.ok("open('job', 'w').write('old')").await;
+    b.save("job", "old").await;
+    assert_eq!(cells.run(&read()).await.stdout(), "old");
     for other in ["h2", "h3"] {
         hosts.network.cut_link(other, "h1");
     }
