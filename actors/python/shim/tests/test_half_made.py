@@ -57,3 +57,18 @@ def test_its_parts_do_not_lead_back_to_the_empty_object(tmp_path, cls):
         session.run("part.weight = 3")
         session.crash()
         assert session.run(f"print(it.weight, it.part.weight, it is {' is '.join(ways)})") == "7 3 True"
+
+
+def test_a_class_raises_and_a_setting_is_named(tmp_path):
+    flag = tmp_path / "flag"
+    with moving() as session:
+        session.run(with_library(tmp_path, f"FLAG = {str(flag)!r}{LIBRARY}"))
+        flag.touch()
+        session.run("import json; json.own = lib.Setter()", "class Own: it = lib.Setter()")
+        session.crash()
+        assert "no licence" in session.attempt("Own.it.weight").evalue
+        assert [it for it in session.notices if "json.own could not be loaded" in it and "no licence" in it], session.notices
+        flag.unlink()
+        session.run("json.other = 1")
+        session.crash()
+        assert session.run("print(json.own.weight, json.other, Own.it.weight)") == "7 1 7"

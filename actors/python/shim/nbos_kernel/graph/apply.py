@@ -32,6 +32,7 @@ from nbos_kernel.internal.kinds.identities import IDENTITIES
 from nbos_kernel.internal.objects import orders, scanner
 from nbos_kernel.internal.objects.layouts import likely_sort
 from nbos_kernel.internal.objects.loading import Loaded
+from nbos_kernel.internal.settings import verdicts
 from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.kinds import generated
 from nbos_kernel.objects import rebuild
@@ -40,13 +41,13 @@ from nbos_kernel.objects.codes import SOURCES, Unmarked
 from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.kind import Kind, register
 from nbos_kernel.objects.originals import ORIGINALS
-from nbos_kernel.objects.pins import BOOK, Pin, Placeholder, absent, is_absent
+from nbos_kernel.objects.pins import BOOK, Pin, Placeholder, absent, is_absent, pin_of
 from nbos_kernel.objects.segments import AsLoaded
 from nbos_kernel.packages import environment
 from nbos_kernel.packages.parcel import KEY_PREFIX as PACKAGE
 from nbos_kernel.settings import collector, history, imports
 from nbos_kernel.settings.generators import KEYS as GENERATORS
-from nbos_kernel.settings.places import COLLECTOR, is_place
+from nbos_kernel.settings.places import COLLECTOR, PLACE_PREFIX, is_place
 from nbos_kernel.settings.torch_options import neutral
 from nbos_kernel.settings.visible import VISIBLE, Postponed
 from nbos_kernel.wire.streams import Body
@@ -362,9 +363,18 @@ class Apply:
             for name, value in variables.items():
                 if is_place(name):
                     session.places.install(name, value)
+                    self._note_unset(name, value if salvage else None)
                 else:
                     self._place(name, value)
         self._learn(group, payload, list(variables), made, pins)
+
+    def _note_unset(self, member: str, value: Any) -> None:
+        """A setting leaves out what could not be loaded, so nothing raises there. The state of libraries has its own notice."""
+        self._session.lost.pop(member, None)
+        unread = next(filter(_is_unread, verdicts.inside(value, _is_unread)), None)
+        if unread is not None and not self._session.libraries.owns(member):
+            shown = ".".join(member.removeprefix(PLACE_PREFIX).split(":")[1:]) or member
+            self._session.lost[member] = f"NB0901: what a cell set in {shown} could not be loaded on this host ({pin_of(unread).why})"
 
     def _leave_places(self) -> None:
         """A place whose member no group has any more is what it was before the notebook."""
@@ -505,6 +515,10 @@ def _each(parts: dict[str, Received], keys: list[str], step: Callable[[str, Body
         except Exception as error:  # noqa: BLE001 - one must not cost the others
             failures.append(Failure(group, error))
     return failures
+
+
+def _is_unread(value: Any) -> bool:
+    return type(value) is Placeholder and not pin_of(value).id
 
 
 def _until_stuck(waiting: list[Received], step: Any) -> list[Failure]:

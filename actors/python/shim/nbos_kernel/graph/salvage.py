@@ -71,8 +71,8 @@ class Salvager(_Base):
             _redirect(pile, half_made, instead)
 
     def give_up(self, half_made: Any, cause: Pin) -> None:
-        """The call for its state has failed. A class and the parts of a setting are in use elsewhere, where no placeholder can stand."""
-        if self._name.isidentifier() and id(half_made) in self.recipes and not issubclass(type(half_made), (type, Placeholder)):
+        """The call for its state has failed. A class is in use in other groups, where no placeholder can take its place."""
+        if id(half_made) in self.recipes and not issubclass(type(half_made), (type, Placeholder)):
             self.replace(half_made, self.absent(cause.why, self.recipe(half_made), is_lost=cause.is_lost))
 
     def name_placeholders(self, variable: str) -> None:

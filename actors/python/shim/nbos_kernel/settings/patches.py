@@ -26,7 +26,7 @@ from typing import Any
 from nbos_kernel.objects.bytecode import code_stores
 from nbos_kernel.objects.classify import defines, is_a, is_notebook_class
 from nbos_kernel.objects.originals import MISSING, ORIGINALS, owner_of
-from nbos_kernel.objects.pins import Placeholder
+from nbos_kernel.objects.pins import Placeholder, recipe_of
 from nbos_kernel.settings.modules import TRACKED, is_made_here, is_own_module
 from nbos_kernel.settings.places import PLACE_PREFIX, Scope, is_equal_constant
 from nbos_kernel.settings.setting import Setting
@@ -69,6 +69,8 @@ class Patches(Setting):
         # By identity: the module or class, the names of its attributes and their values.
         self._base: dict[int, tuple[Any, tuple[str, ...], tuple[Any, ...]]] = {}
         self._now: dict[Key, tuple[Any, str]] = {}
+        # The patches that this host cannot load stay in the session, for a host that can.
+        self._unread: dict[str, Any] = {}
         self._hooks: dict[Key, Any] = {}
         self._modules = 0
         self._cursor = 0
@@ -343,7 +345,9 @@ class Patches(Setting):
     # As members.
 
     def members(self) -> dict[str, Any]:
-        return {f"{PREFIX}{key[0]}:{key[1]}": _there(owner, name) for key, (owner, name) in self._now.items()}
+        now = {f"{PREFIX}{key[0]}:{key[1]}": _there(owner, name) for key, (owner, name) in self._now.items()}
+        self._unread = {member: it for member, it in self._unread.items() if member not in now}
+        return self._unread | now
 
     def owns(self, member: str) -> bool:
         return member.startswith(PREFIX)
@@ -351,6 +355,9 @@ class Patches(Setting):
     def install(self, member: str, value: Any) -> None:
         module, _, path = member[len(PREFIX) :].partition(":")
         if type(value) is Placeholder or (value and type(value[0]) is Placeholder):
+            if type(value) is tuple and recipe_of(value[0]) is not None:
+                self.remove(member)
+                self._unread[member] = value
             return
         owner, name = owner_of(module, path)
         if not is_a(owner, types.ModuleType, type):
@@ -363,6 +370,7 @@ class Patches(Setting):
 
     def remove(self, member: str) -> None:
         module, _, path = member[len(PREFIX) :].partition(":")
+        self._unread.pop(member, None)
         found = self._now.pop((module, path), None)
         if found is not None:
             self._put(*found, ORIGINALS.drop(module, path))
