@@ -135,3 +135,9 @@ def test_the_callback_of_any_weak_reference_moves_and_runs_once(made):
     begin = "import weakref\nclass It:\n    def work(self): pass\nit = It(); open('ends', 'w').close()"
     watch = f"box = [weakref.{made}lambda _: print('x', file=open('ends', 'a'), flush=True))]"
     check_beside_plain([begin, watch, MOVE, "it.n = 1", MOVE, ENDS, "it.n = 2", CRASH, ENDS, "del it", ENDS])
+
+
+@pytest.mark.parametrize("made", ["proxy(it, ", "WeakMethod(it.work, "])
+def test_a_method_of_a_list_is_such_a_callback(made):
+    begin = f"import weakref\nclass It:\n    def work(self): pass\nit, gone = It(), []; box = [weakref.{made}gone.append)]"
+    check_beside_plain([begin, CRASH, "del it", CRASH, "len(gone)"])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import gc
 import weakref
 from collections.abc import Iterable
-from types import FunctionType
+from types import BuiltinFunctionType, FunctionType
 from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.internal.kinds import additions
@@ -120,15 +120,15 @@ class Finalizer(Kind):
 
 def is_listener(it: Any) -> bool:
     """Whether it is a weak reference that calls the notebook's code. The callbacks of libraries only tidy their own tables."""
-    return bool(_callbacks(it))
+    return any(map(is_of_notebook, _callbacks(it)))
 
 
 def _callbacks(it: Any) -> list[Any]:
-    """The notebook's callback of a weak reference, if it has one. A proxy has no attributes of its own, and a `WeakMethod` wraps it."""
+    """The callback of a weak reference, unless it is a library's. A proxy has no attributes of its own, and a `WeakMethod` wraps it."""
     found = gc.get_referents(it) if type(it) in weakref.ProxyTypes else [it.__callback__]
     if found and type(found[0]) is FunctionType and found[0].__qualname__.startswith("WeakMethod."):
         found = [cell.cell_contents for cell in found[0].__closure__ or ()]
-    return [callback for callback in found if callable(callback) and is_of_notebook(callback)]
+    return [callback for callback in found if type(callback) is BuiltinFunctionType or (callable(callback) and is_of_notebook(callback))]
 
 
 def _walk(walker: Walker, reference: Any, target: Any, children: Iterable[Any]) -> None:
