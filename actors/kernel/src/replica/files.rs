@@ -68,7 +68,7 @@ struct Held {
     waiting: Option<oneshot::Sender<()>>,
 }
 
-/// What a cell is told about its directory after the wait for it.
+/// The notices that the replica gives a cell after it has waited for the directory.
 #[derive(Debug, Default)]
 pub(super) struct Brought {
     doubt: Option<String>,
