@@ -139,10 +139,10 @@ impl Costs {
             // Assumed from what `gpus::lending` prints: a cell whose host is full starts some 50 ms later at another replica.
             takeover_us: 50 * MS,
             // migration.md: the median of a small session.
-            migration_us: 110 * MS,
+            migration_us: 179 * MS,
             // start.md: the medians until the first reply, from the pool and in the ordinary way.
-            warm_start_us: 41 * MS,
-            cold_start_us: 1_076 * MS,
+            warm_start_us: 45 * MS,
+            cold_start_us: 1_144 * MS,
             // state.md: 185 MB at the speed of a large step.
             load_us: 661 * MS,
             save_us: 661 * MS,

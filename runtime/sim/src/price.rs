@@ -61,7 +61,7 @@ impl Default for Prices {
             gpu_hour: 1.5,
             standby_hour: 0.05,
             gib_hour: 0.001,
-            standby_mib: 23.6,
+            standby_mib: 28.0,
             copy_mib: 228.0,
         }
     }
