@@ -58,6 +58,7 @@ impl Clients {
             if !std::mem::take(&mut client.said_farewell) && awaits_cell(*id) {
                 client.acquaintance = Acquaintance::None;
             }
+            client.seen.doubt();
             client.socket = socket;
             client.detached_at = None;
             return *id;
@@ -135,12 +136,18 @@ impl Clients {
         let Some(seen) = self.map.get_mut(&id).map(|client| &mut client.seen) else {
             return true;
         };
+        // An executor that takes over hears of the client only after it has begun the client's cells, and then tells them again.
+        let parent = message.parent_fields().msg_id;
+        let whole = seen.numbers.get(&parent).filter(|numbers| numbers.is_whole);
+        if whole.is_some_and(|numbers| cell.is_none_or(|output| output.number <= numbers.highest)) {
+            return false;
+        }
         let Some(output) = cell else {
             // The page empties the cell, and all its outputs follow.
             if message
                 .header_fields()
                 .is_some_and(|header| header.msg_type == "clear_output")
-                && let Some(numbers) = seen.numbers.get_mut(&message.parent_fields().msg_id)
+                && let Some(numbers) = seen.numbers.get_mut(&parent)
             {
                 numbers.from = None;
             }
@@ -155,6 +162,11 @@ impl Clients {
         seen.pass(output);
         self.take_lack(id, &output.msg_id);
         is_missing
+    }
+
+    /// The executor's events have broken off, so any cell may have more outputs than the clients got.
+    pub(crate) fn doubt(&mut self) {
+        self.map.values_mut().for_each(|client| client.seen.doubt());
     }
 
     /// A request is answered. `false` when its client has that answer, or is gone.
@@ -176,6 +188,9 @@ impl Clients {
     /// which the executor tells a returning client unasked.
     pub(crate) fn ask(&mut self, id: ClientId, msg_id: &str) -> bool {
         let earlier = self.map.get_mut(&id).and_then(|client| {
+            if let Some(numbers) = client.seen.numbers.get_mut(msg_id) {
+                numbers.is_whole = false;
+            }
             let position = client.answered.iter().position(|(answered, _)| answered == msg_id)?;
             client.answered.remove(position)
         });
@@ -240,15 +255,22 @@ struct Numbers {
     /// The page shows every output from this one to the highest.
     from: Option<u64>,
     lacks_start: bool,
+    /// The client's present socket got all that the cell has shown, and the client has not asked for it again.
+    is_whole: bool,
 }
 
 impl Seen {
+    fn doubt(&mut self) {
+        self.numbers.values_mut().for_each(|numbers| numbers.is_whole = false);
+    }
+
     fn pass(&mut self, output: &CellOutput) -> bool {
         let (highest, from) = (output.number, Some(output.number));
         if let Some(numbers) = self.numbers.get_mut(&output.msg_id) {
             let new = highest > numbers.highest;
             if new {
                 let follows = highest - 1 == numbers.highest;
+                numbers.is_whole &= follows;
                 (numbers.highest, numbers.from) = (highest, numbers.from.filter(|_| follows).or(from));
             }
             return new;
@@ -259,6 +281,7 @@ impl Seen {
             highest,
             from,
             lacks_start,
+            is_whole: !lacks_start,
         };
         self.numbers.insert(output.msg_id.clone(), numbers);
         self.order.push_back(output.msg_id.clone());

@@ -352,13 +352,15 @@ impl Core {
             }
             return;
         }
+        let epoch = self.stream.cursor().map(|last| last.epoch);
         match self.stream.accept(now, &host, cursor) {
             Verdict::Drop | Verdict::Hole { first: false } => return,
             Verdict::Hole { first: true } => {
                 self.subscription.next = now;
                 return;
             }
-            Verdict::Next => {}
+            Verdict::Next if epoch == Some(cursor.epoch) => {}
+            Verdict::Next => self.clients.doubt(),
             Verdict::NextAfterLoss => self.output_lost(actions),
         }
         self.executor_is(now, &host);
@@ -451,6 +453,7 @@ impl Core {
     /// Output did not reach this gateway, and perhaps a reply with it: say so, and ask again for what is unanswered.
     fn output_lost(&mut self, actions: &mut Vec<Action>) {
         self.pending.requeue(|_, _| true);
+        self.clients.doubt();
         for client in self.clients.ids() {
             let parent = self.last_parent.clone();
             actions.push(Action::Notice {

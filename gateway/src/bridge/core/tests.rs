@@ -2,6 +2,7 @@
 
 mod model;
 mod patience;
+mod replays;
 mod silence;
 mod unsteady;
 
@@ -402,70 +403,6 @@ fn a_cell_of_a_kernel_that_is_not_replicated_goes_to_no_second_process() {
         (submits(&actions).len(), actions.iter().filter(is_told).count()),
         (0, 1)
     );
-}
-
-#[test]
-fn a_client_that_sends_a_cell_again_after_its_last_output_gets_all_outputs_before_the_reply() {
-    let (mut core, asked, mut events) = (subscribed(), request("a", "execute_request").message, 0);
-    let origin = || Origin {
-        gateway: "gateway".into(),
-        connection: CLIENT.0,
-    };
-    let place = |number| {
-        Some(CellOutput {
-            msg_id: "a".to_owned(),
-            number,
-        })
-    };
-    let outputs = [(1, "status"), (2, "execute_input"), (3, "stream"), (4, "status")];
-    let live = |(number, kind)| EventBody::Iopub {
-        cell: place(number),
-        message: child_of(&asked, kind),
-    };
-    let missed = |cell, kind| EventBody::Missed {
-        origin: origin(),
-        cell,
-        message: child_of(&asked, kind),
-    };
-    let reply = || EventBody::Reply {
-        origin: origin(),
-        channel: Channel::Shell,
-        message: child_of(&asked, "execute_reply"),
-    };
-    let mut hears = |core: &mut Core, bodies: Vec<EventBody>| {
-        let actions = bodies.into_iter().flat_map(|body| {
-            events += 1;
-            let (kernel, host, epoch) = (KernelId::random(), host(0), Epoch(1));
-            let cursor = Cursor { epoch, number: events };
-            core.step(
-                2,
-                Event::FromKernel(KernelEvent {
-                    kernel,
-                    host,
-                    cursor,
-                    body,
-                }),
-            )
-        });
-        let kinds = actions.filter_map(|action| match action {
-            Action::Deliver { message, .. } => Some(message.header_fields()?.msg_type),
-            Action::Submit { fields, .. } => Some(fields.msg_type),
-            _ => None,
-        });
-        kinds.collect::<Vec<_>>().join(" ")
-    };
-    assert_eq!(hears(&mut core, vec![live(outputs[3])]), "status");
-    send(&mut core, 2, "a", "execute_request");
-    assert_eq!(hears(&mut core, outputs.map(live).into()), "");
-    assert_eq!(hears(&mut core, vec![reply()]), "nbos_follow_request");
-    let mut again = vec![missed(None, "clear_output")];
-    again.extend(outputs.map(|(number, kind)| missed(place(number), kind)));
-    again.push(reply());
-    assert_eq!(
-        hears(&mut core, again),
-        "clear_output status execute_input stream status execute_reply"
-    );
-    assert!(core.pending.is_empty());
 }
 
 #[test]

@@ -46,6 +46,32 @@ async fn every_acknowledged_cell_is_back_after_everything_was_killed() {
     second.settled().await;
 }
 
+/// The gateway can subscribe only after the take-over that the cell causes, and tries that once a second.
+#[tokio::test]
+async fn the_first_cell_after_everything_was_killed_shows_its_output_once() {
+    let mut cluster = Cluster::start().await;
+    let kernel = cluster.kernel().await;
+    kernel.open(Framing::V1).await.ok("import time").await;
+    cluster.kill_9_everything().await;
+    cluster.up().await;
+    let mut cells = kernel.open_at(&cluster.client(), Framing::V1).await;
+    cells
+        .send_together(&["print(1, end='', flush=True); time.sleep(2.5); print(2, end='')"])
+        .await;
+    let mut shown = Vec::new();
+    while shown.last() != Some(&json!("2")) {
+        let message = within("an output", LONG, cells.connection.recv())
+            .await
+            .expect("a message");
+        match message.msg_type() {
+            "stream" if message.content["name"] == "stdout" => shown.push(message.content["text"].clone()),
+            "execute_input" | "clear_output" => shown.push(json!(message.msg_type())),
+            _ => {}
+        }
+    }
+    assert_eq!(shown, ["execute_input", "1", "2"]);
+}
+
 #[tokio::test]
 async fn heavy_kernels_are_created_once_while_the_control_leader_dies() {
     let mut seed = Seed::announced();
