@@ -138,6 +138,15 @@ def test_the_callback_of_any_weak_reference_moves_and_runs_once(made):
 
 
 @pytest.mark.parametrize("made", ["proxy(it, ", "WeakMethod(it.work, "])
-def test_a_method_of_a_list_is_such_a_callback(made):
-    begin = f"import weakref\nclass It:\n    def work(self): pass\nit, gone = It(), []; box = [weakref.{made}gone.append)]"
-    check_beside_plain([begin, CRASH, "del it", CRASH, "len(gone)"])
+@pytest.mark.parametrize(
+    "gone, callback",
+    [
+        ("[]", "gone.append"),
+        ("[]", "functools.partial(gone.insert, 0)"),
+        ("{}", "functools.partial(gone.__setitem__, 0)"),
+        ("collections.UserList()", "gone.append"),
+    ],
+)
+def test_a_librarys_function_can_be_such_a_callback(made, gone, callback):
+    begin = f"import collections, functools, weakref\nclass It:\n    def work(self): pass\nit, gone = It(), {gone}"
+    check_beside_plain([begin, f"box = [weakref.{made}{callback})]", CRASH, "del it", CRASH, "len(gone)"])

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import functools
 import gc
 import weakref
 from collections.abc import Iterable
-from types import BuiltinFunctionType, FunctionType
+from types import FunctionType
 from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.internal.kinds import additions
@@ -124,11 +125,20 @@ def is_listener(it: Any) -> bool:
 
 
 def _callbacks(it: Any) -> list[Any]:
-    """The callback of a weak reference, unless it is a library's. A proxy has no attributes of its own, and a `WeakMethod` wraps it."""
+    """The callback of a weak reference, if it moves. A proxy has no attributes of its own, and a `WeakMethod` wraps it."""
     found = gc.get_referents(it) if type(it) in weakref.ProxyTypes else [it.__callback__]
     if found and type(found[0]) is FunctionType and found[0].__qualname__.startswith("WeakMethod."):
         found = [cell.cell_contents for cell in found[0].__closure__ or ()]
-    return [callback for callback in found if type(callback) is BuiltinFunctionType or (callable(callback) and is_of_notebook(callback))]
+    return [callback for callback in found if callable(callback) and not _tidies(callback)]
+
+
+def _tidies(callback: Any) -> bool:
+    """Whether it is a library's private code, or the reference that a `WeakMethod` has to itself. No cell has passed such a callback."""
+    if is_of_notebook(callback):
+        return False
+    function = callback.func if isinstance(callback, functools.partial) else callback
+    name = getattr(function, "__qualname__", "")
+    return isinstance(function, weakref.ref) or "<" in name or name.rpartition(".")[2].startswith("_") != name.endswith("__")
 
 
 def _walk(walker: Walker, reference: Any, target: Any, children: Iterable[Any]) -> None:
