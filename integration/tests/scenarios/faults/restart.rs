@@ -52,24 +52,30 @@ async fn the_first_cell_after_everything_was_killed_shows_its_output_once() {
     let mut cluster = Cluster::start().await;
     let kernel = cluster.kernel().await;
     kernel.open(Framing::V1).await.ok("import time").await;
-    cluster.kill_9_everything().await;
-    cluster.up().await;
-    let mut cells = kernel.open_at(&cluster.client(), Framing::V1).await;
-    cells
-        .send_together(&["print(1, end='', flush=True); time.sleep(2.5); print(2, end='')"])
-        .await;
-    let mut shown = Vec::new();
-    while shown.last() != Some(&json!("2")) {
-        let message = within("an output", LONG, cells.connection.recv())
-            .await
-            .expect("a message");
-        match message.msg_type() {
-            "stream" if message.content["name"] == "stdout" => shown.push(message.content["text"].clone()),
-            "execute_input" | "clear_output" => shown.push(json!(message.msg_type())),
-            _ => {}
+    for has_processes in [true, false] {
+        cluster.kill_9_everything().await;
+        cluster.up().await;
+        if has_processes {
+            kernel.settled().await;
         }
+        let mut cells = kernel.open_at(&cluster.client(), Framing::V1).await;
+        cells
+            .send_together(&["print(1, end='', flush=True); time.sleep(2.5); print(2, end='')"])
+            .await;
+        let mut shown = Vec::new();
+        while shown.last() != Some(&json!("2")) {
+            let message = within("an output", LONG, cells.connection.recv())
+                .await
+                .expect("a message");
+            match message.msg_type() {
+                "stream" if message.content["name"] == "stdout" => shown.push(message.content["text"].clone()),
+                "execute_input" | "clear_output" => shown.push(json!(message.msg_type())),
+                _ => {}
+            }
+        }
+        assert_eq!(shown, ["execute_input", "1", "2"]);
+        cells.next("execute_reply").await;
     }
-    assert_eq!(shown, ["execute_input", "1", "2"]);
 }
 
 #[tokio::test]

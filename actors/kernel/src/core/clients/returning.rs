@@ -146,7 +146,7 @@ impl Clients {
             }
         }
         let is_its = |cell: &&Cell| cell.message().header_fields().unwrap_or_default().session == session;
-        if let Some(cell) = turn.cell().filter(is_its) {
+        if let Some(cell) = turn.cell().filter(is_its).filter(|cell| !cell.outputs().is_empty()) {
             self.tell_progress(client, cell, has, step);
         }
     }
