@@ -31,5 +31,13 @@ class TestKernel(jupyter_kernel_test.KernelTests):
     def execute_helper(self, *arguments: Any, **options: Any) -> Any:
         """The suite gives each output 0.1 s, which a busy machine exceeds."""
         receive = self.kc.iopub_channel.get_msg
-        with patch.object(self.kc.iopub_channel, "get_msg", lambda timeout: receive(timeout=60)):
+
+        def of_cell(timeout: float) -> Any:
+            """The `idle` of an earlier case's completion can be that late too."""
+            while True:
+                message = receive(timeout=60)
+                if message["msg_type"] != "status" or message["parent_header"].get("msg_type") in (None, "execute_request"):
+                    return message
+
+        with patch.object(self.kc.iopub_channel, "get_msg", of_cell):
             return super().execute_helper(*arguments, **options)
