@@ -106,3 +106,36 @@ def test_a_change_beside_a_placeholder_survives_a_crash(write):
         session.run(write)
         session.crash()
         assert session.run("rows[1]") == "5"
+
+
+UNSTEADY = """
+import os
+current = None
+def use(it):
+    global current
+    current = it
+def grow(): current.rows.append(3)
+class Store:
+    def __getstate__(self): return self.rows, os.urandom(8)
+    def __setstate__(self, state): self.rows = state[0]
+"""
+# A group with a class has no seal, which would spare it the second pickle.
+READING = "store = lib.Store(); store.rows = [1, 2]; reader = (it for it in store.rows); next(reader)\nclass Job: rows = store.rows"
+
+
+@pytest.mark.parametrize("keep", ["lib.use(store)", "import json; json.store = store", "import builtins; builtins.kept = store"])
+def test_a_pin_outlives_a_visit_to_another_host_although_a_library_holds_its_data(tmp_path, keep):
+    with moving() as session:
+        session.run(with_library(tmp_path, UNSTEADY), READING, keep)
+        session.move()
+        session.move()
+        assert session.run("list(reader)") == "[2]"
+
+
+def test_a_librarys_change_of_such_data_on_the_other_host_survives_a_crash(tmp_path):
+    with moving() as session:
+        session.run(with_library(tmp_path, UNSTEADY), READING, "lib.use(store)")
+        session.move()
+        session.run("lib.grow()")
+        session.crash()
+        assert session.run("store.rows") == "[1, 2, 3]"

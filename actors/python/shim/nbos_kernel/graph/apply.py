@@ -195,8 +195,7 @@ class Apply:
                 if any(map(is_class, group.members)):  # the variables of its classes were loaded after it
                     group.pinned_names = session.pinned_below(group, group.pins)
                     session.groups.repin(group)
-                if not any(map(is_place, group.members)):
-                    session.groups.unreached.update(group.members)
+                session.groups.unreached.update(group.members)
                 with neutral():
                     session.learn(group)
                     if scanner.IS_LOADED and not any(map(is_class, group.members)):

@@ -199,6 +199,7 @@ class Capture:
             delta = self._begin_look(check, plain)
             if not plain:
                 self._session.groups.doubt()
+                self._session.groups.reach_places()
                 PLUGINS.refresh(environment.changed())
             self._unnamed.is_foreign |= self._session.libraries.is_called()
             reasons = self._variables(delta, names, plain)

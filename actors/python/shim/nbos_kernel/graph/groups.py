@@ -193,6 +193,11 @@ class Groups:
         if self.doubts % _RETRY == 0:
             self.refused.clear()
 
+    def reach_places(self) -> None:
+        """Code of a library has run here, which can reach any place without naming it."""
+        for group in self.of(filter(is_place, self.unreached)):
+            self.unreached.difference_update(group.members)
+
     def measured(self, group: Group, seconds: float) -> None:
         """A look at it took so long. Other processes make single looks slow; what two of them agree on counts."""
         cost, group.last = min(seconds, group.last), seconds
