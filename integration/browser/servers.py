@@ -27,8 +27,8 @@ def commit(page: Page, name: str, message: str) -> None:
     page.locator(".jp-SideBar [data-id=jp-git-sessions]").click()
     panel = page.locator("#jp-git-sessions")
     row = panel.locator(f"[title^='{name} ']").first
-    row.hover()
-    row.locator("button[title='Stage this change'], button[title='Track this file']").click()
+    # The button shows only under the mouse, and the row moves away while the panel lays itself out.
+    row.locator("button[title='Stage this change'], button[title='Track this file']").dispatch_event("click")
     panel.get_by_placeholder(re.compile("^Commit message")).fill(message)
     with page.expect_response(re.compile("/git/.*commit")) as committed:
         panel.get_by_role("button", name="Commit", exact=True).click()
