@@ -159,7 +159,7 @@ class LibraryState(Setting):
             if verdict > judged[change.library].get(change.place, (change, Verdict.CACHE))[1]:
                 judged[change.library][change.place] = change, verdict
         for library in judged.keys() | (self._kept.keys() & {it.library for it in changes}):
-            self._take(library, judged[library])
+            self._take(library, judged[library], changes)
         for member, place in list(self._places.items()):
             self._read(member, place)
         for name, it in list(self.held.items()):
@@ -274,7 +274,7 @@ class LibraryState(Setting):
                     elif has_maker and verdict is Verdict.LIKELY and row.holder is change.now:
                         yield it, verdict
 
-    def _take(self, library: str, judged: dict[Any, tuple[Change, Verdict]]) -> None:
+    def _take(self, library: str, judged: dict[Any, tuple[Change, Verdict]], changes: Iterable[Change] = ()) -> None:
         """Half of a change could damage the library, so nothing travels beside a place that pins it."""
         kept = self._kept.pop(library, {})
         for place, (change, verdict) in kept.items():
@@ -290,11 +290,11 @@ class LibraryState(Setting):
             for change, verdict in judged.values()
             if verdict > Verdict.ALONG or verdict is Verdict.ALONG and _root(change) in led
         ]
-        taken, spoiled = [], set()
+        taken, spoiled = set(), set()
         for change, verdict in sorted(wanted, key=lambda it: -it[1]):
             why = self._why_it_stays(change, verdict)
             if why is None:
-                taken.append(change.place)
+                taken.add(change.place)
             elif (
                 verdict is Verdict.MEANT
                 or verdict is Verdict.GIVEN
@@ -314,8 +314,12 @@ class LibraryState(Setting):
         # A flag may stand for an object beside it, which stays here.
         left = (it for it, _ in judged.values() if it.place not in taken and it.how == ATTRIBUTE and not holders.is_fixed(it.now))
         half = {id(it.holder) for it in left}
+        # A module has filled something that stays here, so another process must not hear that this work is done.
+        unfilled = verdicts.fillings(it for it in changes if it.place not in taken)
         for place, (change, verdict) in judged.items():
             if verdict is Verdict.OWN or verdict <= Verdict.LIKELY and change.now is True and id(change.holder) in half:
+                continue
+            if place in taken and verdicts.marks_as_done(change, verdict, unfilled, self._observer.evidence):
                 continue
             if place in taken and _has_key(change) and (verdict is Verdict.MEANT or _root(change) not in spoiled):
                 self._census.leave(place)

@@ -8,7 +8,7 @@ import gc
 import os
 import re
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from types import FunctionType, ModuleType
 from typing import Any
@@ -150,6 +150,39 @@ def is_numbering(change: Change) -> bool:
         return True
     _, code = _writers(change, list(_upwards(row)))
     return "-=" not in code.ends and (code.numbers or (row.parent is None and code.ends >= {"+=", "use"}))
+
+
+def fillings(changes: Iterable[Change]) -> list[Change]:
+    """One new entry of each table, and the attributes that have got an object."""
+    found = {}
+    for it in changes:
+        if it.row is None or it.now is MISSING or is_a(it.now, ModuleType) or (type(it.key) is str and it.key[:2] == "__"):
+            continue
+        if it.before is MISSING if it.how == ITEM else type(it.now) not in ATOMS and not _is_empty(it.now):
+            found[id(it.holder), it.how == ITEM or it.key] = it
+    return list(found.values())
+
+
+def marks_as_done(change: Change, verdict: Verdict, filled: list[Change], cell: Evidence) -> bool:
+    """Whether the change notes that one of these was filled: by a flag, in a list, or by crossing the work off."""
+    _, holder, how, _, before, now, row = change
+    if row is None or not (how == CONTENT or now is MISSING or type(now) in (bool, type(None)) or _is_empty(now)):
+        return False
+    near = [it for it in filled if it.path[0] == change.path[0]]
+    if not near or verdict <= Verdict.LIKELY:
+        return bool(near) and verdict is Verdict.LIKELY
+    # A change that looks like the cell's wish is a mark only if nothing writes there but the code that fills on demand.
+    name, code = _writers(change, list(_upwards(row)))
+    if not cell.names.isdisjoint((name, name.lstrip("_"), *code.users)) or (how != ATTRIBUTE and id(holder) in cell.objects):
+        return False
+    fillers = {function for it in near for function in _writers(it, list(_upwards(it.row)))[1].fillers}
+    if now is MISSING or (how == CONTENT and not list(_added(before, now))):
+        return not fillers.isdisjoint(code.users)
+    return set() < code.setters | code.fillers <= fillers
+
+
+def _is_empty(value: Any) -> bool:
+    return type(value) in (dict, list, set, tuple) and not value
 
 
 def is_named_as_own(name: str) -> bool:
