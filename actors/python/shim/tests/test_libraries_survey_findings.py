@@ -12,6 +12,19 @@ CASES = {
         "import jax\nfrom jax.numpy import vdot\n@jax.jit\ndef double(x): return 2 * x\ndouble.note = [1]",
         "vdot is jax.numpy.vdot, double(4), double.__name__, double.__wrapped__(2), double.note, double.lower(1.0).compile()(3.0)",
     ),
+    "formula": (
+        "import numpy as np, pandas as pd, statsmodels.formula.api as smf\ndef square(it): return it * it\n"
+        "rows = pd.DataFrame({'x': np.arange(1.0, 13), 'g': list('abc') * 4, 'y': np.sin(np.arange(12))})\n"
+        "fit = smf.ols('y ~ center(x) + C(g) + np.log(x) + square(x)', rows).fit(); rows['x'] += 1",
+        "fit.predict(rows[:3]).round(6).tolist(), fit.t_test('square(x) = 0').tvalue.round(6)",
+    ),
+    "calendar": (
+        "import numpy as np, pandas as pd\nfrom pandas.tseries.offsets import CBMonthEnd, CDay, CustomBusinessHour\n"
+        "days = np.busdaycalendar('Mon Wed', ['2024-01-03'])\n"
+        "steps = [it(9, calendar=days) for it in (CBMonthEnd, CDay, CustomBusinessHour)] + [CDay(holidays=['2024-01-02'])]\n"
+        "index = pd.date_range('2024', periods=2, freq=steps[1])",
+        "[pd.Timestamp('2024') + it for it in steps], index.shift(1), np.busday_count('2024', '2025', busdaycal=days)",
+    ),
     "mpmath": (
         "import mpmath\nfrom mpmath import mp, iv, pi, sqrt, quad\ntable, span = mp.matrix([[1, 5], [2, 3]]), iv.mpf([1, 3])",
         "mp is mpmath.mp, pi is mp.pi, sqrt is mpmath.sqrt, quad(sqrt, [1, pi]), mp.eye(2) * table, type(span) is iv.mpf, span / 7",

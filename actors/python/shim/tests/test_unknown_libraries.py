@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from beside import with_library
 from moving import Moving, moving
 
 from nbos_kernel.project.disks import is_network
@@ -431,3 +432,13 @@ def test_an_open_figure_is_not_shown_again_after_a_move() -> None:
         assert session.run("plt.subplots();").count("<Figure") == 1
         session.crash()
         assert session.run("plt.get_fignums()") == "[1, 2]"
+
+
+@pytest.mark.parametrize(("error", "pinned"), [("NotImplementedError", []), ("TypeError", ["it"])])
+def test_a_pickle_that_is_only_not_implemented_pins_nothing(tmp_path, error, pinned):
+    source = f"class Term:\n    def __getstate__(self): raise {error}"
+    with moving(NBOS_CHECK="on") as session:
+        session.run(with_library(tmp_path, source), "it = lib.Term(); it.n, it.me = 3, it")
+        session.move()
+        assert session.pinned() == pinned
+        assert pinned or session.run("it.n, it.me is it") == "(3, True)"

@@ -230,6 +230,10 @@ class StatePickler(cloudpickle_package.Pickler):
         except (RecursionError, MemoryError):
             raise
         except Exception as error:  # noqa: BLE001 - user code
+            cls: Any = type(obj)
+            # A library that only has no format yet does not say that a copy would be wrong. The check of copies decides that.
+            if type(error) is NotImplementedError and pickle_hooks.of(cls) and layouts.is_only_attributes(cls):
+                return pickle_hooks.by_attributes(obj)
             return self.pin(obj, str(error) or type(error).__name__)
 
     def ordinary_or_raise(self, obj: Any) -> Any:
@@ -249,14 +253,7 @@ class StatePickler(cloudpickle_package.Pickler):
             if cloudpickle.lookup_module_and_qualname(obj, name=reduced) is None:
                 if self.namespace.get("__name__") == instances.all_attributes(obj).get("__module__") and layouts.is_only_attributes(cls):
                     # A decorator has given its object the name of the notebook's function.
-                    return (
-                        instances.instance,
-                        (cls, object),
-                        (None, None, instances.all_attributes(obj)),
-                        None,
-                        None,
-                        pickle_hooks.set_whole,
-                    )
+                    return pickle_hooks.by_attributes(obj)
                 raise pickle.PicklingError(f"it is not found as {reduced}")
         elif not isinstance(reduced, tuple) or not 2 <= len(reduced) <= 6:
             raise pickle.PicklingError("its __reduce__ does not give a tuple")

@@ -270,6 +270,16 @@ class Twister(BitGenerator):
 # Iterators over arrays.
 
 
+class Calendar(Kind):
+    types = ("numpy.busdaycalendar",)
+
+    def reduce(self, pickler: StatePickler, days: Any) -> Any:
+        return numpy.busdaycalendar, (days.weekmask, days.holidays)
+
+    def digest(self, days: Any) -> Found:
+        return f"calendar {days.weekmask} {hash_of(days.holidays.tobytes())}", []
+
+
 class Flat(Kind):
     types = ("numpy.flatiter",)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import gc
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
@@ -11,6 +12,7 @@ import pandas
 
 from nbos_kernel.internal.kinds import additions
 from nbos_kernel.kinds import numpy_memory as arrays
+from nbos_kernel.objects.classify import is_notebook_class
 from nbos_kernel.objects.digests import Shown, hash_of
 from nbos_kernel.objects.kind import Found, Kind, Sharing, Type
 from nbos_kernel.objects.rebuild import bare
@@ -183,6 +185,17 @@ class Moment(Kind):
 
 class Offset(Shown):
     types = ("pandas._libs.tslibs.offsets.BaseOffset", "pandas._libs.tslibs.period._Period", "pandas._libs.interval.IntervalMixin")
+
+
+class CustomOffset(Shown):
+    types = tuple(f"pandas._libs.tslibs.offsets.{it}" for it in ("CustomBusinessDay", "CustomBusinessHour", "_CustomBusinessMonth"))
+
+    def reduce(self, pickler: StatePickler, offset: Any) -> Any:
+        """Its hook leaves out the calendar, whose weekdays count in place of the offset's own."""
+        cls: Any = type(offset)
+        if is_notebook_class(cls):
+            return pickler.ordinary(offset)
+        return functools.partial(cls, **offset.kwds), (offset.n, offset.normalize)
 
 
 # The parts of a frame.

@@ -129,6 +129,11 @@ def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
     return constructors.reduce(pickler, obj, whole, spare, derived)
 
 
+def by_attributes(obj: Any) -> Any:
+    """The reduce value that asks no hook."""
+    return instances.instance, (type(obj), object), (None, None, instances.all_attributes(obj)), None, None, set_whole
+
+
 def shared_with_class(obj: Any, *others: Any) -> Any:
     """The reduce value of a library's object whose ``__dict__`` is an attribute of its class; None for any other object. `others`:
     objects that are to be loaded before it."""
