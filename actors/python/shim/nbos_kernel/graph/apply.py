@@ -45,7 +45,7 @@ from nbos_kernel.objects.pins import BOOK, Pin, Placeholder, absent, is_absent, 
 from nbos_kernel.objects.segments import AsLoaded
 from nbos_kernel.packages import environment
 from nbos_kernel.packages.parcel import KEY_PREFIX as PACKAGE
-from nbos_kernel.settings import collector, history, imports
+from nbos_kernel.settings import collector, history, imports, modules
 from nbos_kernel.settings.generators import KEYS as GENERATORS
 from nbos_kernel.settings.places import COLLECTOR, PLACE_PREFIX, is_place
 from nbos_kernel.settings.torch_options import neutral
@@ -370,6 +370,8 @@ class Apply:
     def _note_unset(self, member: str, value: Any) -> None:
         """A setting leaves out what could not be loaded, so nothing raises there. The state of libraries has its own notice."""
         self._session.lost.pop(member, None)
+        if member.startswith(modules.PREFIX):
+            return  # a module keeps the placeholder, which raises where it is used
         unread = next(filter(_is_unread, verdicts.inside(value, _is_unread)), None)
         if unread is not None and not self._session.libraries.owns(member):
             shown = ".".join(member.removeprefix(PLACE_PREFIX).split(":")[1:]) or member
