@@ -1,5 +1,6 @@
 //! A cluster of real processes, started by the program as its users start it.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
@@ -8,7 +9,6 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use nbos::client::{Client, StartOptions};
@@ -524,13 +524,15 @@ pub(crate) fn free_ports(count: usize) -> Vec<u16> {
         .collect()
 }
 
-/// Keeps other scenarios off a port until this process ends, because a node that is down or has yet to join does not listen on its port.
+/// Keeps other scenarios off a port until this thread ends, because a node that is down or has yet to join does not listen on its port.
+/// The scenarios of `cargo test` share one process.
 fn claim(port: u16) -> bool {
-    static CLAIMS: Mutex<BTreeMap<u16, UnixListener>> = Mutex::new(BTreeMap::new());
-    let mut claims = CLAIMS.lock().expect("no thread has panicked here");
+    thread_local!(static CLAIMS: RefCell<BTreeMap<u16, UnixListener>> = RefCell::default());
     let name = SocketAddr::from_abstract_name(format!("nbos-test-port-{port}")).expect("a short name");
-    claims.extend(UnixListener::bind_addr(&name).map(|claim| (port, claim)));
-    claims.contains_key(&port)
+    CLAIMS.with_borrow_mut(|claims| {
+        claims.extend(UnixListener::bind_addr(&name).map(|claim| (port, claim)));
+        claims.contains_key(&port)
+    })
 }
 
 pub(crate) fn tail(text: &str) -> String {
