@@ -25,6 +25,10 @@ CASES = {
         "index = pd.date_range('2024', periods=2, freq=steps[1])",
         "[pd.Timestamp('2024') + it for it in steps], index.shift(1), np.busday_count('2024', '2025', busdaycal=days)",
     ),
+    "curried": (
+        "import toolz\n@toolz.curry\ndef scale(by, it, plus=0): return by * it + plus\ndouble = scale(2, plus=1); names = {double: 'x'}",
+        "scale(3)(4), toolz.pipe(5, double), double.func is scale.func, scale.__name__, names[scale(2, plus=1)]",
+    ),
     "mpmath": (
         "import mpmath\nfrom mpmath import mp, iv, pi, sqrt, quad\ntable, span = mp.matrix([[1, 5], [2, 3]]), iv.mpf([1, 3])",
         "mp is mpmath.mp, pi is mp.pi, sqrt is mpmath.sqrt, quad(sqrt, [1, pi]), mp.eye(2) * table, type(span) is iv.mpf, span / 7",

@@ -7,11 +7,11 @@ from test_survey import SECONDS, Job, jobs, sandboxed
 
 pytestmark = sandboxed
 # These workflows have an open file, or an object whose copy would fail or differ.
-PINNED = "astropy h5py packaging toolz".split()
+PINNED = "astropy h5py packaging".split()
 MOVING = (
     "altair arrow babel einops flax jax jinja2 joblib keras matplotlib mlflow more_itertools mpmath networkx numpy optax pandas plotly "
     "polars pyarrow scipy sklearn sortedcontainers spacy sympy tensorflow torch Bio dask nltk shapely skimage "
-    "statsmodels torchmetrics xarray"
+    "statsmodels toolz torchmetrics xarray"
 ).split()
 
 

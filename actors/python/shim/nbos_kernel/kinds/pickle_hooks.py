@@ -26,6 +26,7 @@ from types import FunctionType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from nbos_kernel.internal.kinds import constructors
+from nbos_kernel.internal.objects import layouts
 from nbos_kernel.kinds import instances
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import ATOMS, defines, is_a, is_notebook_class
@@ -102,6 +103,8 @@ def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
     if not attributes and DISKS.carries is None:
         return reduced
     make, arguments, state, items, pairs, fill = (*reduced, None, None, None, None)[:6]
+    if not native and _names_its_function(type(obj), attributes, reduced[1]):
+        return by_attributes(obj)
     given = {id(it): it for it in contents((arguments, state), 3)}
     missing = {name: value for name, value in attributes.items() if not _is_given(name, value, state, given)}
     if not (missing or native or reduced[1][1:]) and attributes and make in _BARE:
@@ -127,6 +130,12 @@ def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
     if not (native or items or pairs or fill or (state is not None and defines(cls, "__setstate__") and not is_constructed)):
         spare = constructors.spare_of(cls, attributes, {*given, *map(id, left_out.values())}, derived)
     return constructors.reduce(pickler, obj, whole, spare, derived)
+
+
+def _names_its_function(cls: Any, attributes: dict[str, Any], arguments: tuple[Any, ...]) -> bool:
+    """Whether a decorator's hook would look for the notebook's function under its name, which is bound only after the load."""
+    is_named = "__module__" in attributes and any(type(it) is str and it.startswith("__main__") for it in arguments)
+    return is_named and layouts.is_only_attributes(cls)
 
 
 def by_attributes(obj: Any) -> Any:
