@@ -54,3 +54,20 @@ def configure(path): add(path), relax()
 @pytest.mark.parametrize("wish", ["lib.relax()", "lib.strict = None", "lib.paths.clear()", "lib.drop()", "lib.configure('c')"])
 def test_an_option_travels_although_its_cell_fills_a_cache(tmp_path, wish):
     check_beside_plain([with_library(tmp_path, OPTIONS), f"{wish}; lib.find(1)", CRASH, "lib.find(2)"])
+
+
+def test_so_does_a_private_flag_that_the_cell_sets_through_another_function(tmp_path):
+    source = OPTIONS.replace("strict", "_strict") + "def lenient(): relax()"
+    check_beside_plain([with_library(tmp_path, source), "lib.lenient(); lib.find(1)", CRASH, "lib.find(2)"])
+
+
+def test_pending_functions_may_fill_the_table_themselves(tmp_path):
+    source = """
+_table = {}
+def _defaults(): _table[len] = lambda: 42
+_pending = [_defaults]
+def _load():
+    while _pending: _pending.pop()()
+def compute(): return _load() or _table[len]()
+"""
+    check_beside_plain([with_library(tmp_path, source), "lib.compute()", CRASH, "lib.compute()"])

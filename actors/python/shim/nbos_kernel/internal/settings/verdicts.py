@@ -169,13 +169,17 @@ def marks_as_done(change: Change, verdict: Verdict, filled: list[Change], cell: 
     if row is None or not (how == CONTENT or now is MISSING or type(now) in (bool, type(None)) or _is_empty(now)):
         return False
     near = [it for it in filled if it.path[0] == change.path[0]]
-    if not near or verdict <= Verdict.LIKELY:
-        return bool(near) and verdict is Verdict.LIKELY
-    # A change that looks like the cell's wish is a mark only if nothing writes there but the code that fills on demand.
+    if not near or verdict < Verdict.LIKELY:
+        return False
+    gone = tuple(_added(now, before)) if how == CONTENT and before is not MISSING else before
+    if verdict is Verdict.LIKELY and any(type(it) is FunctionType for it in inside(gone, callable, _MOST_NEAR)):
+        return True
+    # Any other change may be an option. It is a mark only if nothing writes there but the code that fills.
     name, code = _writers(change, list(_upwards(row)))
     if not cell.names.isdisjoint((name, name.lstrip("_"), *code.users)) or (how != ATTRIBUTE and id(holder) in cell.objects):
         return False
-    fillers = {function for it in near for function in _writers(it, list(_upwards(it.row)))[1].fillers}
+    codes = [_writers(it, list(_upwards(it.row)))[1] for it in near]
+    fillers = {function for it in codes for function in (it.fillers | it.setters if verdict is Verdict.LIKELY else it.fillers)}
     if now is MISSING or (how == CONTENT and not list(_added(before, now))):
         return not fillers.isdisjoint(code.users)
     return set() < code.setters | code.fillers <= fillers
