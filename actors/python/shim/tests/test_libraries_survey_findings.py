@@ -20,8 +20,8 @@ CASES = {
     ),
     "calendar": (
         "import numpy as np, pandas as pd\nfrom pandas.tseries.offsets import CBMonthEnd, CDay, CustomBusinessHour\n"
-        "days = np.busdaycalendar('Mon Wed', ['2024-01-03'])\n"
-        "steps = [it(9, calendar=days) for it in (CBMonthEnd, CDay, CustomBusinessHour)] + [CDay(holidays=['2024-01-02'])]\n"
+        "days = np.busdaycalendar('Mon Wed', ['2024-01-03'])\nclass Own(CDay): pass\n"
+        "steps = [it(9, calendar=days) for it in (CBMonthEnd, CDay, CustomBusinessHour, Own)] + [CDay(holidays=['2024-01-02'])]\n"
         "index = pd.date_range('2024', periods=2, freq=steps[1])",
         "[pd.Timestamp('2024') + it for it in steps], index.shift(1), np.busday_count('2024', '2025', busdaycal=days)",
     ),

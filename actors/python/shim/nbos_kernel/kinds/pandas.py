@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import gc
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
@@ -11,6 +10,7 @@ import numpy
 import pandas
 
 from nbos_kernel.internal.kinds import additions
+from nbos_kernel.kinds import instances
 from nbos_kernel.kinds import numpy_memory as arrays
 from nbos_kernel.objects.classify import is_notebook_class
 from nbos_kernel.objects.digests import Shown, hash_of
@@ -193,9 +193,12 @@ class CustomOffset(Shown):
     def reduce(self, pickler: StatePickler, offset: Any) -> Any:
         """Its hook leaves out the calendar, whose weekdays count in place of the offset's own."""
         cls: Any = type(offset)
-        if is_notebook_class(cls):
-            return pickler.ordinary(offset)
-        return functools.partial(cls, **offset.kwds), (offset.n, offset.normalize)
+        if cls.__reduce__ is not pandas.offsets.CustomBusinessDay.__reduce__:
+            return pickler.whole(offset)
+        arguments = offset.__reduce__()[1]
+        # All three constructors take the calendar in fifth place.
+        reduced = cls, tuple(offset.calendar if at == 4 and it is None else it for at, it in enumerate(arguments))
+        return instances.made_by_base(offset, reduced) if is_notebook_class(cls) else reduced
 
 
 # The parts of a frame.
