@@ -514,7 +514,8 @@ fn configuration(names: &[String], shape: &Shape) -> String {
     text
 }
 
-pub(crate) fn free_ports(count: usize) -> Vec<u16> {
+/// Returns ports that neither the system nor another scenario takes.
+pub fn free_ports(count: usize) -> Vec<u16> {
     // Scenarios that start side by side have neighbouring process ids.
     let first = PORTS.start + (std::process::id() * 17 % u32::from(PORTS.end - PORTS.start)) as u16;
     let candidates = (first..PORTS.end).chain(PORTS.start..first);

@@ -46,7 +46,7 @@ mod wire;
 pub use apart::serves_as_up;
 pub use campaign::Campaign;
 pub use client::{Cells, Kernel, Notebook};
-pub use cluster::{Cluster, Ended, Shape, program};
+pub use cluster::{Cluster, Ended, Shape, free_ports, program};
 pub use corpus::{Case, CorpusCell, Mark, corpus};
 pub use disk::small_disks_work;
 pub use drivers::Drivers;

@@ -67,6 +67,7 @@ pub use wire::MAX_MESSAGE;
 #[doc(hidden)]
 pub mod internal {
     pub mod fuzz;
+    pub mod ports;
 
     pub use crate::codec::extensible::Extensible;
     pub use crate::replica_calls::{Caller, Leveled};

@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read};
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use nbos_mesh::internal::ports::reserve_port;
 use nbos_mesh::{Mesh, MeshOptions, NodeName, PeerState, Secret};
 use nbos_objects::{BlobId, MAX_CHUNK, Objects};
 use nbos_protocol::Code;
@@ -120,7 +121,7 @@ async fn up(node: &Node, peer: &NodeName) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_killed_in_mid_transfer_gets_the_rest_when_it_is_back() {
     let dir = tempfile::TempDir::new().unwrap();
-    let free = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let free = || reserve_port([127, 0, 0, 1].into()).unwrap();
     let addresses: Addresses = ["n1", "n2", "n3"].map(|name| (NodeName::from(name), free())).into();
     let peers = ["n2", "n3"].map(NodeName::from);
     let mut second = Process::start("n2", &dir.path().join("n2"), &addresses);
@@ -199,7 +200,7 @@ async fn a_full_disk_refuses_and_recovers() {
         return;
     }
     let _unmount = Unmount(disk.clone());
-    let free = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let free = || reserve_port([127, 0, 0, 1].into()).unwrap();
     let addresses: Addresses = ["m1", "m2"].map(|name| (NodeName::from(name), free())).into();
     let peers = [NodeName::from("m2")];
     let _second = Process::start("m2", &disk.join("m2"), &addresses);

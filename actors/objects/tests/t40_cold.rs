@@ -51,9 +51,7 @@ async fn what_all_hosts_lost_comes_back_from_the_cold_copy() {
         std::env::var_os("AWS_ACCESS_KEY_ID").is_some(),
         "AWS_ACCESS_KEY_ID and its secret have to be set"
     );
-    let listener = TcpListener::bind("127.0.0.1:0").expect("listens");
-    let address = listener.local_addr().expect("has an address");
-    drop(listener);
+    let address = nbos_mesh::internal::ports::reserve_port([127, 0, 0, 1].into()).expect("a port");
     let server = Command::new(program)
         .args(["-H", "127.0.0.1", "-p", &address.port().to_string()])
         .stdout(Stdio::null())

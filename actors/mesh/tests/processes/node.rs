@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
@@ -30,16 +30,8 @@ pub(crate) struct Plan {
 
 impl Plan {
     pub(crate) fn new(names: &[&str]) -> Self {
-        // All ports are held until they are known, so that no two nodes get the same one.
-        let listeners: Vec<TcpListener> = names
-            .iter()
-            .map(|_| TcpListener::bind("127.0.0.1:0").unwrap())
-            .collect();
-        let addresses = names
-            .iter()
-            .zip(&listeners)
-            .map(|(name, held)| ((*name).to_owned(), held.local_addr().unwrap()))
-            .collect();
+        let free = || nbos_mesh::internal::ports::reserve_port([127, 0, 0, 1].into()).unwrap();
+        let addresses = names.iter().map(|name| ((*name).to_owned(), free())).collect();
         Self {
             addresses,
             secret: "the right one".to_owned(),

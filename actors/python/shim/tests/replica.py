@@ -203,7 +203,7 @@ class Child:
         connection = {"transport": transport, "key": uuid.uuid4().hex, "signature_scheme": "hmac-sha256",
                       "ip": os.path.join(self.dir, "k") if transport == "ipc" else "127.0.0.1", "kernel_name": "python3"}
         names = ("shell", "iopub", "stdin", "control", "hb")
-        ports = range(1, 6) if transport == "ipc" else _free_ports(5)
+        ports = range(1, 6) if transport == "ipc" else [_free_port() for _ in names]
         connection |= {f"{name}_port": port for name, port in zip(names, ports)}
         self.connection_file = os.path.join(self.dir, "c.json")
         Path(self.connection_file).write_text(json.dumps(connection))
@@ -490,9 +490,12 @@ def environment() -> dict[str, str]:
     return values
 
 
-def _free_ports(count: int) -> list[int]:
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [s.getsockname()[1] for s in sockets]
-    for s in sockets:
-        s.close()
-    return ports
+_RESERVED: list[socket.socket] = []
+
+
+def _free_port() -> int:
+    """A socket that is bound and does not listen keeps the system from giving its port to another program."""
+    _RESERVED.append(reserved := socket.socket())
+    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reserved.bind(("127.0.0.1", 0))
+    return reserved.getsockname()[1]

@@ -21,7 +21,7 @@ use nbos::secrets::Secrets;
 use nbos::state_dir::StateDir;
 use nbos::stop::Stop;
 use nbos::supervision::{Status, TreeNode};
-use nbos_integration::{Cluster, LONG, MARK, SHORT, Shape, eventually, marked, program, within};
+use nbos_integration::{Cluster, LONG, MARK, SHORT, Shape, eventually, free_ports, marked, program, within};
 
 use crate::repository::tidy::files;
 
@@ -300,8 +300,8 @@ impl HostProvider for Machines {
 #[tokio::test]
 async fn gpus_and_a_provider_of_ones_own_serve_a_node_from_a_file() {
     let dir = tempfile::tempdir().expect("a directory");
-    let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
-    let [mesh, gateway, added] = listeners.map(|listener| listener.local_addr().expect("an address"));
+    let ports = free_ports(3);
+    let [mesh, gateway, added] = [0, 1, 2].map(|at| SocketAddr::from(([127, 0, 0, 1], ports[at])));
     let file = dir.path().join("cluster.toml");
     let text = format!(
         "cluster.replicas = 1\npython.packages = []\nscheduler.hosts = {{ min = 2, max = 2, mesh = '{added}' }}\n\

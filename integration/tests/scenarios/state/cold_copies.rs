@@ -5,7 +5,7 @@
 #![cfg(feature = "s3")]
 
 use std::io::Write;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
 
 use nbos::client::Framing;
@@ -33,9 +33,7 @@ async fn server() -> Option<(Server, SocketAddr)> {
             "{variable} has to be set, to anything"
         );
     }
-    let listener = TcpListener::bind("127.0.0.1:0").expect("listens");
-    let address = listener.local_addr().expect("has an address");
-    drop(listener);
+    let address = SocketAddr::from(([127, 0, 0, 1], nbos_integration::free_ports(1)[0]));
     let server = Command::new(program)
         .args(["-H", "127.0.0.1", "-p", &address.port().to_string()])
         .stdout(Stdio::null())

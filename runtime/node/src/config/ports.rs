@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 
+use nbos_mesh::internal::ports::reserve_port;
 use nbos_protocol::internal::ErrorCode;
 use nbos_scheduler::Hosts;
 use serde::{Deserialize, Serialize};
@@ -67,8 +68,9 @@ pub(super) fn set(table: &mut Table, ports: Ports) -> Result<(), Problem> {
                     let Some(address) = node.get(key).and_then(parsed) else {
                         continue;
                     };
-                    let free = search.take(SocketAddr::new(address.ip(), 0));
-                    node.insert(key.to_owned(), text(free.ok_or_else(|| none_free(key, address.ip()))?));
+                    let free = reserve_port(address.ip()).map_err(|_| none_free(key, address.ip()))?;
+                    search.taken.insert(free);
+                    node.insert(key.to_owned(), text(free));
                 }
             }
             search.added_hosts(table, &FoundPorts::default(), &mut FoundPorts::default())
@@ -237,6 +239,24 @@ mod tests {
         let mut again = two_nodes();
         find(&mut again, Movable::All, &mut found).unwrap();
         assert_eq!(again, table);
+    }
+
+    #[test]
+    fn free_ports_go_to_no_other_program_before_the_nodes_listen() {
+        let mut table = two_nodes();
+        set(&mut table, Ports::Free).unwrap();
+        let ours =
+            [(0, "mesh"), (0, "gateway"), (1, "mesh"), (1, "gateway")].map(|(node, key)| port(&table, node, key));
+        // Linux chooses among some 7,000 ports. These sockets do not listen, so they stand in no other test's way.
+        for _ in 0..30_000 {
+            let other = tokio::net::TcpSocket::new_v4().unwrap();
+            other.set_reuseaddr(true).unwrap();
+            other.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+            assert!(!ours.contains(&other.local_addr().unwrap().port()));
+        }
+        for port in ours {
+            TcpListener::bind((Ipv4Addr::LOCALHOST, port)).unwrap();
+        }
     }
 
     #[test]
