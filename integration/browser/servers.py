@@ -9,6 +9,7 @@ import json
 import re
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 from notebook import Notebook, browse
@@ -28,7 +29,11 @@ def commit(page: Page, name: str, message: str) -> None:
     panel = page.locator("#jp-git-sessions")
     row = panel.locator(f"[title^='{name} ']").first
     # The button shows only under the mouse, and the row moves away while the panel lays itself out.
-    row.locator("button[title='Stage this change'], button[title='Track this file']").dispatch_event("click")
+    button, deadline = row.locator("button[title='Stage this change'], button[title='Track this file']"), time.monotonic() + 30
+    while not button.is_visible():
+        assert time.monotonic() < deadline, "the row shows no button under the mouse"
+        row.hover()
+    button.dispatch_event("click")
     panel.get_by_placeholder(re.compile("^Commit message")).fill(message)
     with page.expect_response(re.compile("/git/.*commit")) as committed:
         panel.get_by_role("button", name="Commit", exact=True).click()

@@ -248,3 +248,11 @@ sys.stdin.lines.append("two\n"); am_line = sys.stdin.readline()
 assert type(sys.stdin) is AmTyped and sys.stdin.real is am_stdin and am_line == "one\n" and sys.stdin.readline() == "two\n"
 sys.stdin = am_stdin
 assert type(sys.stdin) is not AmTyped
+
+# %% case: proc_bare_descriptor [alone]
+import os
+proc_null = os.open(os.devnull, os.O_WRONLY)
+# %%
+assert os.write(proc_null, b"ab") == 2
+# %% check
+assert os.write(proc_null, b"abc") == 3 and os.readlink(f"/proc/self/fd/{proc_null}") == os.devnull

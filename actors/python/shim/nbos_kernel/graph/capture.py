@@ -152,6 +152,8 @@ class Capture:
             _warn(text)
         if self._everything() or not self._plain.so_far:
             self._beyond |= self._unnamed.before(self._plan, self._before)
+            for text in session.descriptors.prepare(self._plan.names | reads):
+                _warn(text)
             session.places.before(self._scope())
             if self._unnamed.is_foreign or session.libraries.is_called():
                 self._unnamed.holds.clear(self._before)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from nbos_kernel.internal.project import renames
 from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.kinds import compressed
-from nbos_kernel.kinds.paths import path_of
+from nbos_kernel.kinds.paths import is_locked, path_of
 from nbos_kernel.objects.kind import Found, Kind
 from nbos_kernel.objects.pins import absent
 from nbos_kernel.objects.rebuild import Context, bare, set_state
@@ -50,6 +50,8 @@ class OpenFile(Kind):
             return pickler.pin(file, "it is not a regular file")
         if (why := DISKS.why_it_stays(path)) is not None:
             return pickler.pin(file, why)
+        if is_locked(file.fileno()):
+            return pickler.pin(file, "this process holds a lock on it")
         options: dict[str, Any] = {}
         try:
             if isinstance(file, io.TextIOWrapper):

@@ -94,6 +94,7 @@ class Unnamed:
         """The cell's variables are captured. The cell itself may have made the pinned object or the callback that keeps a part of them."""
         callbacks = self._session.callbacks
         self.holds.doubt(reached)
+        self._session.descriptors.update(plan.codes)
         if notice := callbacks.update(names, self._groups.owner):
             self._session.lost[callbacks.key] = notice
         named = plan.names | self._names
