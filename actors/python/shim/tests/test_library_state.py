@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
-from beside import CRASH, MOVE, check_beside_plain
+from beside import CRASH, MOVE, check_beside_plain, with_library
 from moving import Moving, moving
 from test_unknown_libraries import Site
 
@@ -299,3 +299,13 @@ def test_the_seeded_generator_and_the_verbosity_of_a_library_move(tmp_path) -> N
     start = [f"import sys; sys.path.append({str(site.directory)!r})", f"import {site.python(DRAWING)} as lib; lib.quiet(); lib.seed(1)"]
     asking = "lib.draw(), lib._log.level"
     check_beside_plain([*start, MOVE, asking, MOVE, asking, CRASH, asking])
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("store", ["setattr(sys.modules[__name__], name, Unit(size))", "globals()[name] = Unit(size)"])
+@pytest.mark.parametrize("cell", ["lib.define('fortnight', 14)", "for it in 'fortnight week'.split(): lib.define(it, 14)"])
+def test_a_global_with_a_computed_name_travels(tmp_path, store: str, cell: str) -> None:
+    source = f"import sys\nclass Unit:\n    def __init__(self, size): self.size = size\ndef define(name, size): {store}"
+    check_beside_plain(
+        [with_library(tmp_path, source), cell, CRASH, "from lib import fortnight; fortnight.size", MOVE, "lib.fortnight.size"]
+    )

@@ -24,6 +24,7 @@ from nbos_kernel.compat import stdlib
 from nbos_kernel.internal.kinds import hints
 from nbos_kernel.internal.objects import exports
 from nbos_kernel.kinds import instances
+from nbos_kernel.objects.classify import covers_attributes
 from nbos_kernel.objects.digests import ADDRESS, Memory
 from nbos_kernel.objects.kind import Child, known, of_closure
 from nbos_kernel.objects.kind import full_name as _name
@@ -168,7 +169,7 @@ class Digest:
         content = _content(obj)
         if content is not None:
             below += content
-        attributes = getattr(obj, "__dict__", None)
+        attributes = instances.attributes_of(obj) if covers_attributes(kind) else getattr(obj, "__dict__", None)
         if isinstance(attributes, dict):
             skipped = _OF_FLAGS if issubclass(kind, enum.Flag) else _SKIPPED_ATTRIBUTES
             below += [(f".{name}", attributes[name]) for name in sorted(attributes, key=str) if name not in skipped]
@@ -222,7 +223,7 @@ class Digest:
     def _error(self, error: BaseException) -> tuple[str, list[Child]]:
         kind = type(error)
         below: list[Child] = [(".__class__", kind)] if self._is_notebooks(kind) else []
-        below += [(".args", error.args), (".__cause__", error.__cause__), (".__dict__", dict(vars(error)))]
+        below += [(".args", error.args), (".__cause__", error.__cause__), (".__dict__", dict(instances.attributes_of(error) or {}))]
         below += _slots(error, kind)
         return f"error {_name(kind)} {error.__suppress_context__}", below
 

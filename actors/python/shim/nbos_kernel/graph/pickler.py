@@ -50,7 +50,7 @@ from nbos_kernel.kinds import (  # noqa: F401 - the same
     values,
 )
 from nbos_kernel.objects import codes, originals, rebuild
-from nbos_kernel.objects.classify import defines, is_a, is_notebook_class, real_class
+from nbos_kernel.objects.classify import covers_attributes, defines, is_a, is_notebook_class, real_class
 from nbos_kernel.objects.kind import Call, Kind, known
 from nbos_kernel.objects.originals import ORIGINALS
 from nbos_kernel.objects.pins import BOOK, Pin, PinKind, Placeholder, Recipe, absent, pin_of, recipe_of
@@ -163,7 +163,7 @@ class StatePickler(cloudpickle_package.Pickler):
         if shape is not None:
             return self._instance(obj, shape)
         if not self._is_notebook_class(cls):
-            if _hides_its_hooks(obj):
+            if _hides_its_hooks(obj) or (covers_attributes(cls) and instances.Shape(cls).raw):
                 return self._instance(obj, instances.Shape(cls))
             return interned.with_entry(obj, self.whole(obj), self.made) if weakref.getweakrefcount(obj) else self.whole(obj)
         if pickle_hooks.of(cls) is not None and pickle_hooks.applies(obj):

@@ -30,6 +30,7 @@ from nbos_kernel.objects.classify import (
     SHARED_BYTES,
     is_notebook_class,
     nans,
+    own_dict_member,
     speaks_at_its_end,
 )
 from nbos_kernel.objects.kind import Known, Sharing, known
@@ -253,7 +254,7 @@ class Walker:
         facts = self._start(member)
         self._identities(cls)
         starts: list[Any] = [v for k, v in list(vars(cls).items()) if k not in CLASS_NOISE]
-        self._walk([*starts, *registered(cls), *cls.__bases__, type(cls)])
+        self._walk([*starts, own_dict_member(cls), *registered(cls), *cls.__bases__, type(cls)])
         return facts
 
     def _start(self, member: str) -> Facts:

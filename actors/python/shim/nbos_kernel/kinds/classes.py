@@ -10,7 +10,9 @@ instances whose ``__hash__`` is one of them.
 from __future__ import annotations
 
 import abc
+import ctypes
 import enum
+import gc
 import types
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
@@ -19,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 from nbos_kernel.compat import cloudpickle
 from nbos_kernel.kinds import generated
 from nbos_kernel.objects import rebuild
-from nbos_kernel.objects.classify import ATOMS, is_notebook_class
+from nbos_kernel.objects.classify import ATOMS, covers_attributes, is_notebook_class, own_dict_member
 from nbos_kernel.objects.codes import SOURCES
 from nbos_kernel.objects.kind import Kind, Sharing, full_name
 from nbos_kernel.objects.libraries import library_of
@@ -51,9 +53,8 @@ def identity(cls: Any) -> str:
 def skeleton(cls: Any) -> Skeleton:
     """``(tracker id, metaclass, name, bases, extra)``"""
     extra = {"__module__": cls.__module__, "__qualname__": cls.__qualname__, **_read_by_hooks(cls)}
-    if "__slots__" in vars(cls):
-        slots = vars(cls)["__slots__"]
-        extra["__slots__"] = slots if isinstance(slots, str) else tuple(slots)
+    if (slots := _first_slots(cls)) is not None:
+        extra["__slots__"] = slots
     if "__orig_bases__" in vars(cls) and not isinstance(cls, enum.EnumMeta):
         extra["__orig_bases__"] = vars(cls)["__orig_bases__"]  # typing.Generic looks for it while the class is made
     if type(cls).__module__ == "_ctypes":
@@ -61,6 +62,16 @@ def skeleton(cls: Any) -> Skeleton:
     # ctypes does not show its metaclasses.
     metaclass = None if type(cls).__module__ == "_ctypes" else type(cls)
     return identity(cls), metaclass, cls.__name__, cls.__bases__, extra
+
+
+def _first_slots(cls: Any) -> str | tuple[str, ...] | None:
+    """The slots with which the class was made. Code may have set or changed ``__slots__`` since, which has no effect."""
+    own = vars(cls)
+    if isinstance(named := own.get("__slots__"), str) or named is None:
+        return named
+    if cls.__dictoffset__ and "__dict__" not in named and not any(base.__dictoffset__ for base in cls.__bases__):
+        return None
+    return tuple(name for name in named if name in own or name[:2] == "__")
 
 
 def _read_by_hooks(cls: Any) -> dict[str, Any]:
@@ -88,6 +99,10 @@ def state(cls: Any) -> list[tuple[Any, ...]]:
         attributes["_value2member_map_"] = {v: m for v, m in by_value.items() if getattr(m, "_name_", None) in known}
     methods = {name: value for name, value in attributes.items() if isinstance(value, _METHODS)}
     rest = {name: value for name, value in attributes.items() if name not in methods}
+    if type(slots := vars(cls).get("__slots__")) in (tuple, list, dict, set, frozenset) and slots != _first_slots(cls):
+        rest["__slots__"] = slots
+    if own_dict_member(cls) is not None and not rebuild.Context.has_older_nodes:
+        methods["__dict__"] = own_dict_member(cls)
     return [(tracker_id, methods, None), (tracker_id, rest, (cls.__bases__, _in_order(cls, attributes), _labels(cls)))]
 
 
@@ -142,6 +157,11 @@ def fill_part(tracker_id: str, attributes: dict[str, Any], whole: Any) -> None:
 def fill(cls: Any, attributes: dict[str, Any], whole: tuple[Any, ...] | None) -> None:
     """Make a part of the class's dictionary what it is where the class was captured; with the last part, all of it."""
     registered = attributes.pop("_abc_impl", ())
+    if "__dict__" in attributes:
+        # Only a class statement can set this name.
+        gc.get_referents(vars(cls))[0]["__dict__"] = attributes.pop("__dict__")
+        ctypes.PYFUNCTYPE(None, ctypes.py_object)(("PyType_Modified", ctypes.pythonapi))(ctypes.py_object(cls))
+        covers_attributes.cache_clear()
     if whole is not None:
         bases, names, labels = whole
         if _labels(cls) != labels:

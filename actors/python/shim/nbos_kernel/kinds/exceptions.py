@@ -6,6 +6,7 @@ import builtins
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
+from nbos_kernel.kinds.instances import attributes_of
 from nbos_kernel.objects.kind import Kind
 from nbos_kernel.stored import stored
 
@@ -22,7 +23,7 @@ class Error(Kind):
     def children(self, error: BaseException) -> Iterable[Any]:
         """Not the traceback: its frames hold the whole namespace."""
         inner = error.exceptions if isinstance(error, _GROUP) else ()
-        return (error.args, error.__cause__, error.__context__, error.__dict__, inner, *_fields(error).values())
+        return (error.args, error.__cause__, error.__context__, attributes_of(error), inner, *_fields(error).values())
 
     def reduce(self, pickler: StatePickler, error: BaseException) -> Any:
         state = {
@@ -30,7 +31,7 @@ class Error(Kind):
             "cause": error.__cause__,
             "context": error.__context__,
             "suppress": error.__suppress_context__,
-            "dict": dict(error.__dict__),
+            "dict": dict(attributes_of(error) or {}),
             "fields": _fields(error),
             "traceback": error.__traceback__,
         }
@@ -91,4 +92,5 @@ def fill(error: BaseException, state: dict[str, Any]) -> None:
             setattr(error, name, value)
         except (AttributeError, TypeError):
             pass  # a property of the notebook's class, without a setter
-    error.__dict__.update(state["dict"])
+    if (own := attributes_of(error)) is not None:
+        own.update(state["dict"])

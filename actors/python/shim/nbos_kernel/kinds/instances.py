@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import collections
 import copyreg
+import ctypes
 import functools
 import sys
 import types
@@ -16,7 +17,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from nbos_kernel.objects.classify import ATOMS, is_notebook_class
+from nbos_kernel.objects.classify import ATOMS, covers_attributes, is_notebook_class
 from nbos_kernel.objects.kind import stays
 from nbos_kernel.stored import stored
 
@@ -45,6 +46,7 @@ _CONTENT: dict[type, Callable[[Any], Any]] = {
 _BUILTIN = (*_IMMUTABLE, *_CONTENT, object)
 # Sets the class of an object whose own class answers for it.
 _CLASS: Any = vars(object)["__class__"]
+_real_attributes = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.py_object, ctypes.c_void_p)(("PyObject_GenericGetDict", ctypes.pythonapi))
 
 
 class Shape:
@@ -68,7 +70,7 @@ class Shape:
         hashing = next((vars(c)["__hash__"] for c in mro if "__hash__" in vars(c)), None)
         self.early = hashing is not None and any("__hash__" in vars(c) for c in notebook)
         intercepted = not defined.isdisjoint(_INTERCEPTORS) or self.base is not object or cls in copyreg.dispatch_table
-        self.raw = intercepted and not of_library and not compiled
+        self.raw = (intercepted or covers_attributes(cls)) and not of_library and not compiled
         self.slots = (
             [
                 name
@@ -82,9 +84,14 @@ class Shape:
         )
 
 
+def _attributes(obj: Any) -> Any:
+    cls: Any = type(obj)
+    return _real_attributes(ctypes.py_object(obj), None) if covers_attributes(cls) else object.__getattribute__(obj, "__dict__")
+
+
 def attributes_of(obj: Any) -> dict[str, Any] | None:
     try:
-        found = object.__getattribute__(obj, "__dict__")
+        found = _attributes(obj)
     except AttributeError:
         return None
     return found if isinstance(found, dict) else None
@@ -113,7 +120,7 @@ def _slots(cls: type) -> dict[str, Any]:
 
 def _holders(obj: Any) -> int:
     try:
-        return sys.getrefcount(object.__getattribute__(obj, "__dict__"))
+        return sys.getrefcount(_attributes(obj))
     except AttributeError:
         return 0
 
@@ -213,7 +220,7 @@ def set_of_base(obj: Any, state: tuple[Any, Any]) -> None:
     if inner is not None:
         base.__setstate__(obj, inner)
     if attributes:
-        object.__getattribute__(obj, "__dict__").update(attributes)
+        _attributes(obj).update(attributes)
 
 
 @stored("instances.hashable")
@@ -221,7 +228,7 @@ def hashable(cls: type, base: type, attributes: dict[str, Any], slots: dict[str,
     """With what its hash may depend on, before it can become a key of something that hangs from it."""
     made = instance(cls, base, *arguments)
     if attributes:
-        object.__getattribute__(made, "__dict__").update(attributes)
+        _attributes(made).update(attributes)
     for name, value in slots.items():
         object.__setattr__(made, name, value)
     return made
@@ -230,11 +237,12 @@ def hashable(cls: type, base: type, attributes: dict[str, Any], slots: dict[str,
 @stored("instances.set_instance")
 def set_instance(obj: Any, state: tuple[Any, Any, Any, bool]) -> None:
     attributes, slots, content, shared = state
+    cls: Any = type(obj)
     if attributes is not None:
-        if shared:
+        if shared and not covers_attributes(cls):
             object.__setattr__(obj, "__dict__", attributes)
         else:
-            own = object.__getattribute__(obj, "__dict__")
+            own = _attributes(obj)
             own.clear()
             own.update(attributes)
     for name, value in (slots or {}).items():

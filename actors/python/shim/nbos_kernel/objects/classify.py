@@ -50,6 +50,19 @@ def is_a(obj: Any, *classes: type) -> bool:
     return issubclass(type(obj), classes)
 
 
+@functools.lru_cache(maxsize=4096)
+def covers_attributes(cls: Any) -> bool:
+    """Whether ``__dict__`` is a member of the class, and so does not give the attributes. A library's proxy stands for another object."""
+    definer = next((base for base in cls.__mro__ if "__dict__" in vars(base)), object)
+    is_proxy = not is_notebook_class(definer) and any(it in vars(base) for base in cls.__mro__[:-1] for it in ("__getattr__", "__class__"))
+    return own_dict_member(definer) is not None and not is_proxy
+
+
+def own_dict_member(cls: type) -> Any:
+    """The property, method or table that the class's author has named ``__dict__``."""
+    return found if is_a(found := vars(cls).get("__dict__"), property, types.FunctionType, dict) else None
+
+
 def defines(cls: type, name: str) -> bool:
     """As ``hasattr`` of a class, but without asking its metaclass, which may make up an answer."""
     for base in cls.__mro__:  # a generator would take twice as long, for each object of a pickle

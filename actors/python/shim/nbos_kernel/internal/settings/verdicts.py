@@ -110,6 +110,9 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     parts = inside((key, added) if how == ITEM else added, lambda it: ends(it) or cell.has(it), _MOST_NEAR)
     is_given = any(map(cell.has, parts))
     if how == ATTRIBUTE and before is MISSING and not is_called and not is_fresh:
+        if type(holder) is ModuleType and "__getattr__" not in vars(holder) and key[:1] != "_" and not code.setters:
+            # The name is computed, as in a function that defines units or colours.
+            return Verdict.MEANT if cell.has(key) else Verdict.GIVEN if is_given else Verdict.ALONG if callable(now) else Verdict.LIKELY
         # Modules load their parts on demand, and so do cached properties.
         if is_a(holder, ModuleType) and not code.setters or not is_a(holder, type) and defines(type(holder), key) and not code.takers:
             return Verdict.OWN

@@ -1,0 +1,119 @@
+"""Classes that give their own meaning to `__dict__` or `__slots__`."""
+
+import pytest
+from beside import CRASH, MOVE, check_beside_plain, with_library
+
+CASES = {
+    "property": """
+class P:
+    def __init__(s): s._x = [1]; s.secret = 2
+    @property
+    def __dict__(s): return {'x': s._x}
+p = P()
+# %%
+p._x.append(2); p.secret = 5
+# %%
+print(vars(p), p.secret, vars(P()))
+""",
+    "method": """
+class P:
+    def __init__(s): s.x = [1]
+    def __dict__(s): return {'y': s.x}
+p = P()
+# %%
+p.x.append(2)
+# %%
+print(p.__dict__(), p.x)
+""",
+    "beside slots": """
+class P:
+    __slots__ = ('a',)
+    @property
+    def __dict__(s): return {'b': s.a}
+p = P(); p.a = 1
+# %%
+p.a += 1
+# %%
+print(vars(p))
+""",
+    "many records": """
+import dataclasses
+@dataclasses.dataclass
+class P:
+    a: list
+    @property
+    def __dict__(s): return dataclasses.asdict(s)
+l = [1]; p = [P(l) for _ in range(2000)]
+# %%
+l.append(2); p[5].a = 3
+# %%
+print(vars(p[0]), p[5], p[1].a is l)
+""",
+    "table": """
+class P:
+    __dict__ = {'a': 1}
+    def __init__(s): s.x = [1]
+p = P()
+# %%
+print(p.x, p.__dict__)
+""",
+    "error": """
+class P(Exception):
+    def __init__(s): s.x = [1]
+    def __dict__(s): return {'y': s.x}
+p = P()
+# %%
+print(p.x, p.__dict__())
+""",
+    "subclasses": """
+class B:
+    def __init__(s): s.x = [1]; s._h = 3
+class P(B):
+    @property
+    def __dict__(s): return {k: v for k, v in super().__dict__.items() if k[0] != '_'}
+class Q(P, dict): pass
+p = P(); q = Q(); q[1] = p
+# %%
+p._h += 1
+# %%
+print(vars(p), q[1]._h, q.x)
+""",
+    "slots in a table": """
+class P:
+    __slots__ = {'a': 'the a'}
+    @property
+    def __doc__(s): return f'doc {s.a} {L}'
+L = [1]; p = P(); p.a = 1
+# %%
+print(p.__doc__, P.__slots__)
+""",
+    "slots in a list": """
+class P:
+    __slots__ = ['a', 'b']
+# %%
+class Q(P): __slots__ = P.__slots__ + ['c']
+print(Q.__slots__)
+""",
+    "late slots": """
+class P:
+    __slots__ = ['a']
+P.__slots__.append('z')
+class Q: pass
+Q.__slots__ = ('a',); q = Q(); q.b = 1
+# %%
+print(q.b, hasattr(P, 'z'))
+""",
+}
+
+
+@pytest.mark.parametrize("change", [MOVE, pytest.param(CRASH, marks=pytest.mark.heavy)])
+@pytest.mark.parametrize("name", [it if it == "property" else pytest.param(it, marks=pytest.mark.heavy) for it in CASES])
+def test_the_class_and_its_instances_move(name, change):
+    check_beside_plain([step for cell in CASES[name].split("# %%") for step in (change, cell)][1:])
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("name", ["property", "method"])
+def test_the_instances_of_such_a_class_of_a_library_move(tmp_path, name):
+    made, changed, shown = CASES[name].split("# %%")
+    check_beside_plain([with_library(tmp_path, made), "P = lib.P; p = P()", MOVE, changed, CRASH, shown])
