@@ -15,17 +15,21 @@ from saving import EAGER
 LIBRARY = """
 import copy, ctypes, functools, os, time
 
-class Rounds:
+# A destructor keeps nbos from copying these without their hooks.
+class Mortal:
+    def __del__(self): pass
+
+class Rounds(Mortal):
     def __init__(self, value): self._value = value
     def get(self): return self._value
     def add(self, more): self._value += more
     def __reduce__(self): return Rounds, (float(round(self._value)),)
 
-class Detaches:
+class Detaches(Mortal):
     def __init__(self, rows): self.rows = rows
     def __reduce__(self): return Detaches, (list(self.rows),)
 
-class Turns:
+class Turns(Mortal):
     def __reduce__(self): return Rounds, (0,)
 
 class OnlyHere:
@@ -223,7 +227,7 @@ def test_without_our_rules_for_three_libraries_a_move_gives_right_values_or_a_no
 def test_a_copy_of_another_class_with_the_same_name_is_wrong(tmp_path):
     (site := tmp_path / "site-packages").mkdir()
     (site / "units.py").write_text(
-        "def load(): return Length()\nclass Length:\n    def __reduce__(self): return load, ()\n"
+        "def load(): return Length()\nclass Length:\n    def __del__(self): pass\n    def __reduce__(self): return load, ()\n"
         "def own(): return type('Length', (Length,), {})()"
     )
     with moving(NBOS_CHECK="on") as session:

@@ -1,4 +1,4 @@
-"""Classes that give their own meaning to `__dict__` or `__slots__`."""
+"""Classes that give their own meaning to `__dict__`, `__slots__` or their items."""
 
 import pytest
 from beside import CRASH, MOVE, check_beside_plain, with_library
@@ -93,6 +93,15 @@ class P:
 # %%
 class Q(P): __slots__ = P.__slots__ + ['c']
 print(Q.__slots__)
+""",
+    "other items": """
+import collections
+class Last:
+    def __iter__(s): return iter(sorted(s.keys()))
+    def __getitem__(s, key): return super().__getitem__(key)[-1]
+tables = [type('P', (Last, base), {})(b=[[1], [2]], a=[[3]]) for base in (dict, collections.defaultdict, collections.OrderedDict)]
+# %%
+print([(it['b'], list(dict.items(it))) for it in tables])
 """,
     "late slots": """
 class P:

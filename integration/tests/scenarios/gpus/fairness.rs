@@ -260,7 +260,7 @@ async fn heavy_a_training_with_a_wrong_copy_keeps_its_process() {
     let mut cluster = drivers.cluster(TURNS);
     cluster.up().await;
     let ((_, mut ada), (_, mut bob)) = tokio::join!(user(&cluster, "ada"), user(&cluster, "bob"));
-    let meter = "class Meter:\n    def __init__(self, total=0.5): self.total = total\n    def __reduce__(self): return Meter, (self.total // 1,)\n";
+    let meter = "class Meter:\n    def __del__(self): pass\n    def __init__(self, total=0.5): self.total = total\n    def __reduce__(self): return Meter, (self.total // 1,)\n";
     let site = cluster.path("site-packages");
     std::fs::create_dir(&site)
         .and_then(|()| std::fs::write(site.join("meters.py"), meter))

@@ -6,10 +6,11 @@ use nbos::client::Execute;
 use nbos_integration::{Cluster, Kernel, LONG, Shape, holds};
 use serde_json::json;
 
-/// A copy of `Slow` loads only when the file `open` exists.
+/// A copy of `Slow` loads only when the file `open` exists. The destructor keeps nbos from copying `Rounds` without its hook.
 const LIBRARY: &str = "\
 import os, time
 class Rounds:
+    def __del__(self): pass
     def __init__(self, value): self.value = value
     def __reduce__(self): return Rounds, (float(round(self.value)),)
 class Slow:

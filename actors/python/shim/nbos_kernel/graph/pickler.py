@@ -26,7 +26,7 @@ import nbos_kernel.extras  # noqa: F401 - its files say what is known of their k
 from nbos_kernel.compat import cloudpickle
 from nbos_kernel.graph.walk import Facts, Walker
 from nbos_kernel.internal.graph import overwrites
-from nbos_kernel.internal.kinds import additions, interned
+from nbos_kernel.internal.kinds import additions, interned, unhooked
 from nbos_kernel.internal.kinds.identities import IDENTITIES, identity_of
 from nbos_kernel.internal.objects import exports, layouts, orders
 from nbos_kernel.internal.objects.heap import Heap
@@ -157,6 +157,8 @@ class StatePickler(cloudpickle_package.Pickler):
         found = self._singletons.find(obj)
         if found is not None:
             return rebuild.singleton, found
+        if cls in unhooked.SHAPES and (reduced := unhooked.reduce(obj)) is not NotImplemented:
+            return reduced
         if self.heap is not None and (items := self.heap.elements(obj)) is not None:
             return cls, ((), obj.maxlen) if cls is deque else (), items, None, None, fill_queue
         shape = pickle_hooks.container_shape(cls)
@@ -169,7 +171,7 @@ class StatePickler(cloudpickle_package.Pickler):
         if pickle_hooks.of(cls) is not None and pickle_hooks.applies(obj):
             return self.whole(obj)
         shape = instances.Shape(cls)
-        if pickle_hooks.of(cls) is not None:  # another instance may own something
+        if pickle_hooks.of(cls) is not None or cls in unhooked.SHAPES:  # another instance may own something
             return self._instance(obj, shape) if shape.raw else self.ordinary(obj)
         if shape.raw:
             self._shapes[cls] = shape

@@ -36,8 +36,8 @@ _IMMUTABLE: dict[type, Callable[[Any], Any]] = {
 }
 _CONTENT: dict[type, Callable[[Any], Any]] = {
     collections.OrderedDict: lambda it: list(collections.OrderedDict.items(it)),
-    collections.defaultdict: lambda it: (it.default_factory, dict.copy(it)),
-    dict: dict.copy,
+    collections.defaultdict: lambda it: (it.default_factory, _entries(it)),
+    dict: lambda it: _entries(it),
     list: lambda it: list.__getitem__(it, slice(None)),
     set: lambda it: list(set.__iter__(it)),
     collections.deque: lambda it: (collections.deque.maxlen.__get__(it), list(collections.deque.__iter__(it))),
@@ -108,11 +108,11 @@ def all_attributes(obj: Any) -> dict[str, Any]:
 
 def slots_of(obj: Any) -> dict[str, Any]:
     cls: Any = type(obj)
-    return _slots(cls)
+    return slots_of_class(cls)
 
 
 @functools.lru_cache(maxsize=4096)
-def _slots(cls: type) -> dict[str, Any]:
+def slots_of_class(cls: type) -> dict[str, Any]:
     bases = [base for base in reversed(cls.__mro__) if "__slots__" in vars(base)]
     found = ((base, name, it) for base in bases for name, it in vars(base).items() if type(it) is types.MemberDescriptorType)
     return {name: it for base, name, it in found if it.__objclass__ is base and it.__name__ == name}
@@ -178,6 +178,11 @@ def made_by_base(obj: Any, reduced: tuple[Any, ...]) -> Any:
     if rest[0] is not None and not setter and rest[0] != names:
         return reduced
     return of_base, (cls, base, not setter, *arguments), (names or None, rest[0] if setter else None), rest[1], rest[2], set_of_base
+
+
+def _entries(table: Any) -> dict[Any, Any]:
+    """`dict.copy` asks a class that has its own ``__iter__`` for the keys and values, which need not be the stored ones."""
+    return dict.copy(table) if type(table).__iter__ is dict.__iter__ else dict(dict.items(table))
 
 
 def _is_simple(value: Any) -> bool:

@@ -54,7 +54,7 @@ def is_a(obj: Any, *classes: type) -> bool:
 def covers_attributes(cls: Any) -> bool:
     """Whether ``__dict__`` is a member of the class, and so does not give the attributes. A library's proxy stands for another object."""
     definer = next((base for base in cls.__mro__ if "__dict__" in vars(base)), object)
-    is_proxy = not is_notebook_class(definer) and any(it in vars(base) for base in cls.__mro__[:-1] for it in ("__getattr__", "__class__"))
+    is_proxy = not is_notebook_class(definer) and any("__class__" in vars(base) for base in cls.__mro__[:-1])
     return own_dict_member(definer) is not None and not is_proxy
 
 

@@ -9,7 +9,7 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from nbos_kernel.audit.auditor import distrust
 from nbos_kernel.audit.digest import Own
@@ -18,10 +18,15 @@ from nbos_kernel.graph.capture import Capture
 from nbos_kernel.graph.groups import Group
 from nbos_kernel.graph.scrub import Send
 from nbos_kernel.graph.session import Session
+from nbos_kernel.internal.audit import trust
+from nbos_kernel.internal.audit.comparison import SUSPECTS
 from nbos_kernel.internal.audit.description import Describer, Description
 from nbos_kernel.internal.audit.ledger import Ledger, mark_of
 from nbos_kernel.internal.audit.trial import CRASHED, LARGE, Examiner, Trial, Undecided, size_of
 from nbos_kernel.internal.audit.trust import package_of
+from nbos_kernel.internal.kinds import unhooked
+from nbos_kernel.objects.kind import full_name
+from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.packages import environment
 from nbos_kernel.settings import collector
 from nbos_kernel.settings.history import OUTPUT_NAME
@@ -56,6 +61,7 @@ class Pending:
     marks: dict[str, str]
     is_complete: bool
     answer: dict[str, str] | None = None
+    faulty: set[type] = field(default_factory=set)
 
 
 class Check:
@@ -73,6 +79,7 @@ class Check:
         self._pending: Pending | None = None
         # The trials of each group since the last cell that have not decided. The next one is thorough, and has that group alone.
         self._attempts: dict[str, int] = {}
+        self._unhooked: set[type] = set()
         self._timer: asyncio.TimerHandle | None = None
         self._seen, self._is_in_cell = 0, False
         # The answer to the order of a move, and its deadline.
@@ -174,6 +181,7 @@ class Check:
                     return False
                 self._conclude(self._pending)
                 self._pending = None
+            self._send_unhooked()
             return not self._begin_trial()
         except Interrupted:
             raise
@@ -253,12 +261,39 @@ class Check:
                 if DRIVER.shown and any(map(_OF_GPUS.search, wrong.values())):
                     self.ledger.give_up(key, None, mark)
                 elif (is_final or not wrong) and mark_of(self._describe(group)) == mark:
-                    self._decide(group, mark, wrong)
+                    if faulty := self._faulty_hooks(group, [answer.get(name + SUSPECTS, "") for name in wrong]):
+                        pending.faulty |= faulty
+                    else:
+                        self._decide(group, mark, wrong)
                 else:
                     self._attempts[key] = self._attempts.get(key, 0) + 1
                     if self._attempts[key] >= _ATTEMPTS:
                         self.ledger.give_up(key, "it keeps changing" if wrong else None, mark)
             del pending.marks[key]
+        for cls in pending.faulty:
+            unhooked.add(cls)
+
+    def _faulty_hooks(self, group: Group, suspects: list[str]) -> set[type]:
+        """The nearest class with hooks above each difference, if its objects can be tried again without them."""
+        if self._standing is not None or Context.has_older_nodes:
+            return set()
+        hooked = [it for it in group.facts.types if trust.of(it) is trust.Trust.VALUE and it not in unhooked.SHAPES]
+        names = set(map(full_name, hooked))
+        nearest = {next((name for name in above.splitlines() if name in names), None) for above in suspects}
+        return {it for it in hooked if full_name(it) in nearest and unhooked.can_be(it)}
+
+    def _send_unhooked(self) -> None:
+        """A trial must speak of the bytes that the other hosts have."""
+        new, self._unhooked = unhooked.SHAPES.keys() - self._unhooked, set(unhooked.SHAPES)
+        if new:
+            self._send_again([it for it in self.ledger.due() if not new.isdisjoint(it.facts.types)])
+
+    def _send_again(self, groups: list[Group]) -> None:
+        for group in groups:
+            group.unsent()
+        if groups and self._standing is None:
+            start = time.perf_counter()
+            self._send(self._capture.idle_groups([it.key for it in groups], lambda: None)[0], start)
 
     def _decide(self, group: Group, mark: str, wrong: dict[str, str]) -> None:
         session = self._session
@@ -270,10 +305,7 @@ class Check:
             if not OUTPUT_NAME.match(name) and session.bindings.matters(name):
                 self.ledger.news.append(notice)
         if before != wrong.keys():
-            group.unsent()
-            if self._standing is None:
-                start = time.perf_counter()
-                self._send(self._capture.idle_groups([group.key], lambda: None)[0], start)
+            self._send_again([group])
         self.ledger.decide(group, mark, has_passed=not wrong)
 
     def _end_examiner(self) -> None:

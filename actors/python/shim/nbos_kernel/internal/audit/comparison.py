@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import pickle
+from collections.abc import Iterator
 from contextlib import suppress
 from types import FunctionType, MemberDescriptorType
 from typing import Any
 
+from nbos_kernel.internal.audit import trust
 from nbos_kernel.internal.audit.description import STAYS, Describer, Description, Node, text_of
 from nbos_kernel.internal.audit.trust import package_of
 from nbos_kernel.internal.kinds.parts import ADDRESSES
@@ -22,8 +24,10 @@ _UNSET = "'<unset>'"
 _UNFILLED = frozenset({"None", _UNSET, "list 0", "dict 0", "set 0", "tuple 0"})
 _SHOWN = 80
 
-# The path, the original, the copy, and whether they may be a cache.
-Pair = tuple[str, str | int, Any, bool]
+# The path, the original, the copy, whether they may be a cache, and the pair above.
+Pair = tuple[str, str | int, Any, bool, Any]
+# An answer has the classes above a variable's difference, the nearest first, under the variable's name with this ending.
+SUSPECTS = " suspects"
 
 
 class Comparison:
@@ -35,26 +39,35 @@ class Comparison:
         # The copies are kept, so that no other object gets their identities.
         self._equal: dict[tuple[str | int, int], Any] = {}
         self._steady: dict[type, bool] = {}
+        self._suspects: dict[str, str] = {}
 
     def differences(self) -> dict[str, str]:
         """The first one of each variable that has any."""
         found = {name: self._variable(name) if name in self._namespace else "it is missing there" for name in self._variables}
-        return {name: where for name, where in found.items() if where is not None}
+        return {name: where for name, where in found.items() if where is not None} | self._suspects
 
     def _variable(self, name: str) -> str | None:
         met: dict[tuple[str | int, int], Any] = {}
-        work: list[Pair] = [(name, self._variables[name], self._namespace[name], False)]
+        work: list[Pair] = [(name, self._variables[name], self._namespace[name], False, None)]
         for pair in work:
             key = pair[1], id(pair[2])
             if key not in met and key not in self._equal:
                 met[key] = pair[2]
                 if (where := self._compare(pair, work)) is not None:
+                    self._suspects[name + SUSPECTS] = "\n".join(dict.fromkeys(self._classes_above(pair)))
                     return where
         self._equal |= met
         return None
 
+    def _classes_above(self, pair: Pair | None) -> Iterator[str]:
+        """The list ends at a hook that has refused, or that finds the library's own object. Both have a reason."""
+        while pair is not None and type(pair[2]) is not Placeholder and not _is_unique(pair[2]):
+            if isinstance(pair[1], int):
+                yield self._nodes[pair[1]].cls
+            pair = pair[4]
+
     def _compare(self, pair: Pair, work: list[Pair]) -> str | None:
-        path, original, copy, is_cache = pair
+        path, original, copy, is_cache, _ = pair
         if isinstance(original, int) and original >= len(self._nodes):
             return None
         node = self._nodes[original] if isinstance(original, int) else Node("", original, {})
@@ -80,7 +93,7 @@ class Comparison:
             if node.below.get(step) == _UNSET:
                 continue
             if step in below and step in node.below:
-                work.append((_shorten(path + step), node.below[step], below[step], may_differ))
+                work.append((_shorten(path + step), node.below[step], below[step], may_differ, pair))
             elif not (may_differ or (step[0] == "." and _may_be_in_one(cls, step, node, below))):
                 return f"{path}{step[:_SHOWN]} is {'only' if step in below else 'missing'} there"
         return None
@@ -95,6 +108,16 @@ class Comparison:
                 one, other = (Describer({"": it}, {}, is_outline=False).describe([""], lambda: None) for it in both)
                 self._steady[cls] = one == other
         return self._steady[cls]
+
+
+def _is_unique(copy: Any) -> bool:
+    """Whether the object's own hook gives the same object each time."""
+    cls: Any = type(copy)
+    with suppress(Exception):
+        if trust.of(cls) is trust.Trust.VALUE:
+            reduced = cls.__reduce_ex__(copy, 5)
+            return isinstance(reduced, str) or reduced[0](*reduced[1]) is reduced[0](*reduced[1])
+    return False
 
 
 def _is_value(cls: Any) -> bool:

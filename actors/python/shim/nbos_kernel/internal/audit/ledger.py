@@ -15,6 +15,7 @@ from nbos_kernel.graph.session import Session
 from nbos_kernel.internal.audit import trust
 from nbos_kernel.internal.audit.description import Description
 from nbos_kernel.internal.audit.trust import Trust
+from nbos_kernel.internal.kinds import unhooked
 from nbos_kernel.objects.digests import hash_of
 from nbos_kernel.objects.kind import full_name
 from nbos_kernel.objects.pins import Placeholder
@@ -198,8 +199,10 @@ class Ledger:
 
 
 def mark_of(description: Description) -> str:
-    """Version 2 of the format writes equal values alike, whether they are one object or two."""
-    return hash_of(marshal.dumps((list(description.variables.values()), list(map(tuple, description.nodes))), 2))[:_DIGITS]
+    """Version 2 of the format writes equal values alike, whether they are one object or two. A value that has passed without its
+    hooks has another mark than with them."""
+    without = sorted(set(map(full_name, unhooked.SHAPES)) & {it.cls for it in description.nodes}) if unhooked.SHAPES else ()
+    return hash_of(marshal.dumps((list(description.variables.values()), list(map(tuple, description.nodes)), *without), 2))[:_DIGITS]
 
 
 def _mark_of_class(cls: type) -> str:

@@ -67,6 +67,11 @@ def to_compare(cls: Any) -> Layout:
     return _OTHER if (layout := _in_memory(cls)).has_text else layout
 
 
+def is_all_python(cls: Any) -> bool:
+    """Whether the instances are one of Python's containers or texts, or plain objects, with attributes and nothing else."""
+    return _in_memory(cls).is_derived
+
+
 def _in_memory(cls: Any) -> Layout:
     if cls in _BUILTINS and cls is not object:
         return Layout(_SORTS[cls])

@@ -16,6 +16,7 @@ from typing import Any
 from nbos_kernel.internal.settings import writers
 from nbos_kernel.internal.settings.census import Change, Row
 from nbos_kernel.objects.classify import ATOMS, defines, is_a
+from nbos_kernel.objects.kind import known
 from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.objects.rebuild import Context
@@ -83,6 +84,8 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
         return Verdict.MEANT
     if any(_CACHE.search(str(it)) and it not in cell.names for it in above) and id(holder) not in cell.objects:
         return Verdict.CACHE
+    if is_table and any(_is_compiled_on_demand(it.holder, change.library) for it in rows):
+        return Verdict.CACHE
     name, code = _writers(change, rows)
     is_held = not is_fresh and any(id(it.holder) in cell.objects and not is_a(it.holder, type, ModuleType) for it in rows)
     if how != ATTRIBUTE and not is_fresh and (name in cell.names and not code.fillers or id(holder) in cell.objects):
@@ -110,9 +113,9 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     parts = inside((key, added) if how == ITEM else added, lambda it: ends(it) or cell.has(it), _MOST_NEAR)
     is_given = any(map(cell.has, parts))
     if how == ATTRIBUTE and before is MISSING and not is_called and not is_fresh:
-        if type(holder) is ModuleType and "__getattr__" not in vars(holder) and key[:1] != "_" and not code.setters:
+        if type(holder) is ModuleType and not _fills_itself(holder) and key[:1] != "_" and not code.setters:
             # The name is computed, as in a function that defines units or colours.
-            return Verdict.MEANT if cell.has(key) else Verdict.GIVEN if is_given else Verdict.ALONG if callable(now) else Verdict.LIKELY
+            return Verdict.GIVEN if is_given or cell.has(key) else Verdict.ALONG if callable(now) else Verdict.LIKELY
         # Modules load their parts on demand, and so do cached properties.
         if is_a(holder, ModuleType) and not code.setters or not is_a(holder, type) and defines(type(holder), key) and not code.takers:
             return Verdict.OWN
@@ -140,6 +143,18 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
         return Verdict.ALONG
     is_small = now is MISSING or holders.is_plain(added) or ends(now)
     return Verdict.LIKELY if is_small or not is_new or code.setters and not is_table or how == CONTEXT else Verdict.ALONG
+
+
+def _fills_itself(module: ModuleType) -> bool:
+    """Whether the module's ``__getattr__`` may store its answers. Many only warn of old names."""
+    hook = vars(module).get("__getattr__")
+    return not {"setattr", "globals", "vars", "__dict__"}.isdisjoint(hook.__code__.co_names) if type(hook) is FunctionType else bool(hook)
+
+
+def _is_compiled_on_demand(it: Any, library: str) -> bool:
+    """Whether it is a function that another library, such as numba, has wrapped, and that a kind knows how to make again."""
+    cls: Any = type(it)
+    return callable(it) and library_of(cls) not in (None, library) and known(cls).reduce is not None
 
 
 def is_numbering(change: Change) -> bool:
