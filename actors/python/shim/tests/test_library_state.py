@@ -305,7 +305,8 @@ def test_the_seeded_generator_and_the_verbosity_of_a_library_move(tmp_path) -> N
 @pytest.mark.parametrize("store", ["setattr(sys.modules[__name__], name, Unit(size))", "globals()[name] = Unit(size)"])
 @pytest.mark.parametrize("cell", ["lib.define('fortnight', 14)", "for it in 'fortnight week'.split(): lib.define(it, 14)"])
 def test_a_global_with_a_computed_name_travels(tmp_path, store: str, cell: str) -> None:
-    source = f"import sys\nclass Unit:\n    def __init__(self, size): self.size = size\ndef define(name, size): {store}\ndef __getattr__(name): raise AttributeError(name)"
+    source = "import sys\nclass Unit:\n    def __init__(self, size): self.size = size\n"
+    source += f"def define(name, size): {store}\ndef __getattr__(name): raise AttributeError(name)"
     check_beside_plain(
         [with_library(tmp_path, source), cell, CRASH, "from lib import fortnight; fortnight.size", MOVE, "lib.fortnight.size"]
     )
