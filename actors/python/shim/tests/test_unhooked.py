@@ -37,6 +37,8 @@ class Connected(Rounds):
     def __init__(self, value): self._value, self._socket = value, socket.socket()
 
 class Shared:
+    def __init__(self): self._kernels = {}
+    def work(self): self._kernels.setdefault((int, 1), len); return self
     def __reduce__(self): return shared, ()
 def shared(found=[]):
     found += [] if found else [Shared()]
@@ -50,6 +52,7 @@ CASES = {
     "key": ["key = lib.Key(0.5); key.table = it = {key: 1}", "it[key] += 1"],
     "many": ["rows = [{'n': [n], 'r': lib.Rounds(n + 0.5)} for n in range(3000)]", "it = sum(row['r']._value for row in rows)"],
     "subclass": ["class Own(lib.Rounds): pass\nit = Own(0.5)", "it = it, Own(2.5)"],
+    "backend": ["rows = lib.Detaches([1, lib.shared().work()])", "it = rows.rows[1] is lib.shared()"],
     "two groups": ["one, other = lib.Rounds(0.5), lib.Rounds(2.5)", "it = one, other"],
 }
 

@@ -39,6 +39,7 @@ class Comparison:
         # The copies are kept, so that no other object gets their identities.
         self._equal: dict[tuple[str | int, int], Any] = {}
         self._steady: dict[type, bool] = {}
+        self._single: dict[type, bool] = {}
         self._suspects: dict[str, str] = {}
 
     def differences(self) -> dict[str, str]:
@@ -90,13 +91,22 @@ class Comparison:
             if step.startswith("<state ") and not self._is_steady(copy):
                 continue
             may_differ = is_cache or (has_caches and step.startswith("._"))
-            if node.below.get(step) == _UNSET:
+            # The library's own object has its tables in each process, and the census copies what the notebook has put there.
+            is_own_table = step.startswith("._") and type(below.get(step)) is dict and name is None and self._is_librarys(copy)
+            if node.below.get(step) == _UNSET or is_own_table:
                 continue
             if step in below and step in node.below:
                 work.append((_shorten(path + step), node.below[step], below[step], may_differ, pair))
             elif not (may_differ or (step[0] == "." and _may_be_in_one(cls, step, node, below))):
                 return f"{path}{step[:_SHOWN]} is {'only' if step in below else 'missing'} there"
         return None
+
+    def _is_librarys(self, copy: Any) -> bool:
+        """Whether the hook of its class only ever gives one object."""
+        cls: Any = type(copy)
+        if cls not in self._single:
+            self._single[cls] = _is_unique(copy) and cls.__reduce_ex__(copy, 5)[1:] == ((),)
+        return self._single[cls]
 
     def _is_steady(self, copy: Any) -> bool:
         """Whether the hooks of a compiled class say the same of equal objects. Some write addresses, or a table in any order."""
