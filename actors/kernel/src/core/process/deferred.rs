@@ -50,6 +50,13 @@ struct Waiting {
     is_urgent: bool,
 }
 
+impl Waiting {
+    /// The key has the group's version, because the fetch of a replaced one may still answer that its chunks are nowhere.
+    fn fetch_key(&self, group: &str) -> String {
+        format!("{group}:{}", self.changed.0)
+    }
+}
+
 #[derive(PartialEq, Eq)]
 enum Stage {
     /// Its bytes may not be on this host; not asked for again before `retry_at`.
@@ -105,11 +112,12 @@ impl Deferred {
         }
     }
 
-    pub(super) fn fetched(&mut self, key: &str, result: Result<(), FetchFailure>, now: Micros) {
+    pub(super) fn fetched(&mut self, fetch: &str, result: Result<(), FetchFailure>, now: Micros) {
+        let (key, _) = fetch.rsplit_once(':').unwrap_or_default();
         let Some(waiting) = self
             .groups
             .get_mut(key)
-            .filter(|waiting| waiting.stage == Stage::Fetching)
+            .filter(|waiting| waiting.stage == Stage::Fetching && waiting.fetch_key(key) == fetch)
         else {
             return;
         };
@@ -267,6 +275,7 @@ impl Process {
             if let (Some(waiting), Some(entry)) = (live.deferred.groups.get_mut(&key), entry) {
                 waiting.stage = Stage::Fetching;
                 let chunks = entry.group.chunks().copied().collect();
+                let key = waiting.fetch_key(&key);
                 step.push(Action::Fetch { key, chunks });
             }
         }

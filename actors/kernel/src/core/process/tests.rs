@@ -7,7 +7,7 @@ use nbos_mesh::NodeName;
 use nbos_protocol::Epoch;
 use nbos_protocol::internal::KernelReply;
 use nbos_python::internal::Capture;
-use nbos_python::{Captured, Group, LeftOnDevice};
+use nbos_python::{Captured, FetchFailure, Group, LeftOnDevice};
 
 use super::{Found, GpuResiduePolicy, MAX_FAILED_STARTS, Passes, Process, Residue, Stake, Wanted, pass_takes_us};
 use crate::core::tests::step_at;
@@ -307,7 +307,49 @@ fn the_files_of_a_package_go_to_a_process_that_asks_for_them() {
     // It asks in the midst of that, and waits for the answer.
     process.needs(1, vec!["@packed:1".to_owned()], &log, &mut step);
     process.advance_deferred(None, super::Appetite::Small, &log, &mut step);
-    process.fetched("@packed:1", Ok(()), step.now);
+    process.fetched(&fetch(&mut step), Ok(()), step.now);
     process.advance_deferred(None, super::Appetite::Small, &log, &mut step);
     assert_eq!(sent(&mut step), ["@packed:1"]);
+}
+
+/// The key of the fetch that this step has begun.
+fn fetch(step: &mut Step) -> String {
+    let key = step.end().into_iter().find_map(|action| match action {
+        Action::Fetch { key, .. } => Some(key),
+        _ => None,
+    });
+    key.expect("a fetch")
+}
+
+#[test]
+fn a_variable_is_not_lost_because_the_chunks_of_its_old_value_are_nowhere() {
+    let (mut log, mut process, mut step) = (log(), live(), Step::default());
+    let [old, new] = [1, 2].map(|number: u8| {
+        let group = Group {
+            key: "w".to_owned(),
+            names: vec!["w".to_owned()],
+            rank: 3,
+            inline: vec![number].into(),
+            buffers: Vec::new(),
+        };
+        let change = Arc::new(Command::StateScrubbed(Box::new(StateScrubbed {
+            epoch: Epoch(1),
+            base: log.state().version(),
+            delta: Delta {
+                groups: vec![group],
+                ..Delta::default()
+            },
+        })));
+        log.apply(&change);
+        process.remember(&change, &log, step.now);
+        assert!(process.catch_up(&log, &mut step));
+        process.has_applied(number.into(), step.now);
+        process.advance_deferred(None, super::Appetite::Small, &log, &mut step);
+        fetch(&mut step)
+    });
+    process.fetched(&old, Err(FetchFailure::Nowhere("collected".to_owned())), step.now);
+    process.fetched(&new, Ok(()), step.now);
+    process.needs(1, vec!["w".to_owned()], &log, &mut step);
+    process.advance_deferred(None, super::Appetite::Small, &log, &mut step);
+    assert_eq!(sent(&mut step), ["w"]);
 }

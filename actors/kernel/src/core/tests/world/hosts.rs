@@ -72,15 +72,9 @@ impl World {
             What::Store { change, chunks } => self.store(node, change, chunks),
             What::Fetch { key, chunks } => {
                 let result = match self.bring(node, chunks) {
-                    (_, nowhere)
-                        if nowhere
-                            .iter()
-                            .any(|chunk| self.oracle.session.manifest().blobs().contains(chunk)) =>
-                    {
-                        Err(FetchFailure::Nowhere("no host has it".to_owned()))
-                    }
-                    (later, nowhere) if later.is_empty() && nowhere.is_empty() => Ok(()),
                     // A replica that is behind may also ask for a chunk that was replaced and collected.
+                    (_, nowhere) if !nowhere.is_empty() => Err(FetchFailure::Nowhere("no host has it".to_owned())),
+                    (later, _) if later.is_empty() => Ok(()),
                     _ => Err(FetchFailure::Later),
                 };
                 self.step(node, Event::Fetched { key, result });
