@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use nbos_mesh::NodeName;
+use nbos_objects::BlobId;
 use nbos_protocol::Epoch;
 use nbos_protocol::internal::KernelReply;
 use nbos_python::internal::Capture;
-use nbos_python::{Captured, FetchFailure, Group, LeftOnDevice};
+use nbos_python::{Buffer, Captured, FetchFailure, Group, LeftOnDevice};
 
 use super::{Found, GpuResiduePolicy, MAX_FAILED_STARTS, Passes, Process, Residue, Stake, Wanted, pass_takes_us};
 use crate::core::tests::step_at;
@@ -329,8 +330,11 @@ fn a_variable_is_not_lost_because_the_chunks_of_its_old_value_are_nowhere() {
             key: "w".to_owned(),
             names: vec!["w".to_owned()],
             rank: 3,
-            inline: vec![number].into(),
-            buffers: Vec::new(),
+            inline: Bytes::new(),
+            buffers: vec![Buffer {
+                size: 1,
+                chunks: vec![BlobId::of(&[number])],
+            }],
         };
         let change = Arc::new(Command::StateScrubbed(Box::new(StateScrubbed {
             epoch: Epoch(1),

@@ -209,6 +209,11 @@ impl World {
                 }
             }
             ChildCommand::Apply(mut apply) => {
+                for (group, why) in &apply.failed {
+                    let newest = self.oracle.session.manifest().get(&group.key).map(|entry| &entry.group);
+                    let is_replaced = !group.names.is_empty() && newest != Some(group);
+                    assert!(is_replaced, "only a replaced value is ever nowhere: {group:?}: {why}");
+                }
                 apply.groups.retain(|group| !group.key.starts_with('@'));
                 apply.deleted.retain(|key| !key.starts_with('@'));
                 let chunks = &self.nodes[node].chunks;
