@@ -5,7 +5,7 @@ from beside import CRASH, MOVE, check_beside_plain, with_library
 from moving import moving
 
 LIBRARY = """
-import socket
+import os, socket, weakref
 
 class Rounds:
     def __init__(self, value): self._value = value
@@ -19,8 +19,8 @@ class Detaches:
     def __reduce__(self): return Detaches, (self.rows[:1],)
 
 class Token(str):
-    def __new__(cls, text, line=0):
-        made = super().__new__(cls, text); made._line = line + 0; return made
+    def __new__(cls, text, line=None):
+        made = super().__new__(cls, text); made._line = line; return made
     def __repr__(self): return f"{self}:{self._line}"
     def __reduce__(self): return Token, (str(self),)
 
@@ -35,6 +35,13 @@ class Address(Rounds):
 
 class Connected(Rounds):
     def __init__(self, value): self._value, self._socket = value, socket.socket()
+
+class Reopens(Rounds):
+    def __init__(self, value): self._value, self._where = value, os.open(os.devnull, 0)
+
+class Enrols(Rounds):
+    living = weakref.WeakSet()
+    def __init__(self, value): self._value = value; self.living.add(self)
 
 class Shared:
     def __init__(self): self._kernels = {}
@@ -78,6 +85,6 @@ def test_a_value_that_has_passed_without_its_hook_is_tried_again_with_it(tmp_pat
 def test_a_hook_with_a_reason_stays_and_its_wrong_copy_is_pinned(tmp_path):
     with moving(NBOS_CHECK="on") as session:
         session.run(with_library(tmp_path, LIBRARY), "a, b, c, d = lib.Address(0.5), lib.Buckets(0.5), lib.Connected(0.5), lib.shared()")
-        session.run("d._value = 1")
+        session.run("d._value = 1; e, f = lib.Reopens(0.5), lib.Enrols(0.5)")
         session.move()
-        assert session.pinned() == ["a", "b", "c", "d"]
+        assert session.pinned() == ["a", "b", "c", "d", "e", "f"]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import dis
+import functools
 import pickle
 from collections.abc import Iterator
 from contextlib import suppress
@@ -39,7 +41,6 @@ class Comparison:
         # The copies are kept, so that no other object gets their identities.
         self._equal: dict[tuple[str | int, int], Any] = {}
         self._steady: dict[type, bool] = {}
-        self._single: dict[type, bool] = {}
         self._suspects: dict[str, str] = {}
 
     def differences(self) -> dict[str, str]:
@@ -61,14 +62,18 @@ class Comparison:
         return None
 
     def _classes_above(self, pair: Pair | None) -> Iterator[str]:
-        """The list ends at a hook that has refused, or that finds the library's own object. Both have a reason."""
+        """The list ends at a hook that has a reason: it refuses, finds the library's own object, or may have got a new handle."""
         while pair is not None and type(pair[2]) is not Placeholder and not _is_unique(pair[2]):
             if isinstance(pair[1], int):
-                yield self._nodes[pair[1]].cls
+                node, below = self._nodes[pair[1]], self._describer.look(pair[2])[1]
+                numbers = ((node.below.get(step), text_of(it)) for step, it in below if step[0] == "." and type(it) is int)
+                if any(isinstance(here, str) and here.isdecimal() and here != there for here, there in numbers):
+                    return
+                yield node.cls
             pair = pair[4]
 
     def _compare(self, pair: Pair, work: list[Pair]) -> str | None:
-        path, original, copy, is_cache, _ = pair
+        path, original, copy, is_cache, above = pair
         if isinstance(original, int) and original >= len(self._nodes):
             return None
         node = self._nodes[original] if isinstance(original, int) else Node("", original, {})
@@ -82,6 +87,9 @@ class Comparison:
             return None
         if text != node.text and not (is_cache and isinstance(copy, dict)):
             is_excused = (is_cache and not _UNFILLED.isdisjoint((text, node.text))) or (_is_address(text) and _is_address(node.text))
+            # The library's single object has its tables in each process, and the census copies what the notebook has put there.
+            if cls is dict and above is not None and above[1] not in self._names and path.rpartition(".")[2].startswith("_"):
+                is_excused = is_excused or (_is_unique(above[2]) and above[2].__reduce_ex__(5)[1:] == ((),))
             return None if is_excused else f"{path} is here {node.text[:_SHOWN]} and there {text[:_SHOWN]}"
         name = self._names.get(original) if isinstance(original, int) else None
         if name is not None and copy is not self._namespace.get(name, copy) and not _is_value(cls) and "<" not in path:
@@ -90,23 +98,14 @@ class Comparison:
         for step in {**node.below, **below}:
             if step.startswith("<state ") and not self._is_steady(copy):
                 continue
-            may_differ = is_cache or (has_caches and step.startswith("._"))
-            # The library's own object has its tables in each process, and the census copies what the notebook has put there.
-            is_own_table = step.startswith("._") and type(below.get(step)) is dict and name is None and self._is_librarys(copy)
-            if node.below.get(step) == _UNSET or is_own_table:
+            may_differ = is_cache or (has_caches and step.startswith("._") and not _is_argument(cls, step[1:], node.below.get(step)))
+            if node.below.get(step) == _UNSET:
                 continue
             if step in below and step in node.below:
                 work.append((_shorten(path + step), node.below[step], below[step], may_differ, pair))
             elif not (may_differ or (step[0] == "." and _may_be_in_one(cls, step, node, below))):
                 return f"{path}{step[:_SHOWN]} is {'only' if step in below else 'missing'} there"
         return None
-
-    def _is_librarys(self, copy: Any) -> bool:
-        """Whether the hook of its class only ever gives one object."""
-        cls: Any = type(copy)
-        if cls not in self._single:
-            self._single[cls] = _is_unique(copy) and cls.__reduce_ex__(copy, 5)[1:] == ((),)
-        return self._single[cls]
 
     def _is_steady(self, copy: Any) -> bool:
         """Whether the hooks of a compiled class say the same of equal objects. Some write addresses, or a table in any order."""
@@ -128,6 +127,29 @@ def _is_unique(copy: Any) -> bool:
             reduced = cls.__reduce_ex__(copy, 5)
             return isinstance(reduced, str) or reduced[0](*reduced[1]) is reduced[0](*reduced[1])
     return False
+
+
+def _is_argument(cls: Any, attribute: str, original: str | int | None) -> bool:
+    """Whether the original has a plain value there, and its constructor stores an argument there. That is no cache."""
+    return isinstance(original, str) and original not in _UNFILLED and attribute in _stored_arguments(cls)
+
+
+@functools.cache
+def _stored_arguments(cls: type) -> set[str]:
+    found = set()
+    for maker in (getattr(base, name) for base in cls.__mro__ if libraries.library_of(base) for name in ("__new__", "__init__")):
+        if type(maker) is FunctionType:
+            code, loaded = maker.__code__, list[str]()
+            for step in dis.get_instructions(code):
+                if (
+                    step.opname == "STORE_ATTR"
+                    and loaded[1:]
+                    and loaded[-2] in code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
+                ):
+                    found.add(step.argval)
+                names = step.argval if type(step.argval) is tuple else (step.argval,)
+                loaded = [*loaded, *names[-step.opname.count("LOAD_FAST") :]] if "LOAD_FAST" in step.opname else []
+    return found
 
 
 def _is_value(cls: Any) -> bool:

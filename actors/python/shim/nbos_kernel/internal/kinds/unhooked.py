@@ -1,12 +1,13 @@
 """Classes of pure Python whose pickle hooks have given a wrong copy. Their objects travel as their attributes and items.
 
 The check of copies cannot fault such a copy, because it compares just these. So a class or an object keeps its hooks if it shows
-a reason for them: a destructor, an address, or a structure that follows hashes.
+a reason for them: a destructor, an address, an entry in a weak table, or a structure that follows hashes.
 """
 
 from __future__ import annotations
 
 import copyreg
+import weakref
 from types import FunctionType
 from typing import Any
 
@@ -51,6 +52,8 @@ def add(cls: Any) -> None:
 
 def reduce(obj: Any) -> Any:
     """The reduce value; NotImplemented if this object needs its hooks."""
+    if any(issubclass(type(it), weakref.ref) and it.__callback__ for it in weakref.getweakrefs(obj)):
+        return NotImplemented
     is_shared = instances.shares_attributes(obj)
     for value in instances.all_attributes(obj).values():
         keys = [next(iter(value), None)] if type(value) is dict else ()
