@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from beside import MOVE, check_beside_plain, with_library
 from moving import Moving, moving
 from replica import Store
 from test_libraries_state import needs, stays_the_same
@@ -175,3 +176,10 @@ def test_a_write_into_one_of_many_compiled_objects_is_safe(library: str, making:
         session.run(making, "len(many)", "len(many)", change)
         session.crash()
         assert session.run(question) == answer
+
+
+def test_a_library_is_not_pinned_because_numba_compiles_its_function(tmp_path):
+    source = "import numba\n@numba.njit\ndef _twice(x): return x * 2\ndef twice(x): return _twice(x)"
+    check_beside_plain(
+        [with_library(tmp_path, source), "import numpy as np; x = np.ones(2)", "lib.twice(x)", MOVE, "lib.twice(x), lib.twice(3)"]
+    )

@@ -62,6 +62,9 @@ class Evidence:
         """The attributes in which an object would keep the cell's keyword arguments."""
         return {start + it for it in self.constants if type(it) is str and it.isidentifier() for start in ("", "_")}
 
+    def has_word(self, word: str) -> bool:
+        return id(word) in self.objects or any(type(it) is str and word in it and word in re.split(r"\W+", it) for it in self.constants)
+
     def has(self, it: Any) -> bool:
         return it in self.constants if type(it) is str else type(it) not in ATOMS and (id(it) in self.objects or _is_of_notebook(it))
 
@@ -113,9 +116,9 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     parts = inside((key, added) if how == ITEM else added, lambda it: ends(it) or cell.has(it), _MOST_NEAR)
     is_given = any(map(cell.has, parts))
     if how == ATTRIBUTE and before is MISSING and not is_called and not is_fresh:
-        if type(holder) is ModuleType and not _fills_itself(holder) and key[:1] != "_" and not code.setters:
-            # The name is computed, as in a function that defines units or colours.
-            return Verdict.GIVEN if is_given or cell.has(key) else Verdict.ALONG if callable(now) else Verdict.LIKELY
+        if type(holder) is ModuleType and not code.setters and cell.has_word(key) and not _fills_itself(holder):
+            # The name comes from the cell, as with a function that defines units or colours.
+            return Verdict.GIVEN
         # Modules load their parts on demand, and so do cached properties.
         if is_a(holder, ModuleType) and not code.setters or not is_a(holder, type) and defines(type(holder), key) and not code.takers:
             return Verdict.OWN
