@@ -181,5 +181,11 @@ def test_a_write_into_one_of_many_compiled_objects_is_safe(library: str, making:
 def test_a_library_is_not_pinned_because_numba_compiles_its_function(tmp_path):
     source = "import numba\n@numba.njit\ndef _twice(x): return x * 2\ndef twice(x): return _twice(x)"
     check_beside_plain(
-        [with_library(tmp_path, source), "import numpy as np; x = np.ones(2)", "lib.twice(x)", MOVE, "lib.twice(x), lib.twice(3)"]
+        [
+            with_library(tmp_path, source),
+            "import numpy as np; x = np.ones(2)",
+            "lib.twice(x.astype('float64', order='C'))",
+            MOVE,
+            "lib.twice(x), lib.twice(3)",
+        ]
     )
