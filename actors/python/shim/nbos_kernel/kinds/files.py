@@ -11,9 +11,10 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.internal.project import renames
+from nbos_kernel.internal.project.identity import is_locked
 from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.kinds import compressed
-from nbos_kernel.kinds.paths import is_locked, path_of
+from nbos_kernel.kinds.paths import path_of
 from nbos_kernel.objects.kind import Found, Kind
 from nbos_kernel.objects.pins import absent
 from nbos_kernel.objects.rebuild import Context, bare, set_state

@@ -18,12 +18,3 @@ def path_of(file: Any, name: Any) -> str | None:
     except OSError:
         pass
     return None  # removed, or replaced by another file of its name
-
-
-def is_locked(descriptor: int) -> bool:
-    """Whether this process holds a lock through the descriptor. A copy could neither have that lock nor release it."""
-    try:
-        with open(f"/proc/self/fdinfo/{descriptor}", "rb", buffering=0) as facts:
-            return b"\nlock:" in facts.read()
-    except OSError:
-        return False

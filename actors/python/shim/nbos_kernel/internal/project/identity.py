@@ -78,6 +78,15 @@ def inode(file: str | int) -> Inode | None:
     return found.st_dev, found.st_ino
 
 
+def is_locked(descriptor: int) -> bool:
+    """Whether this process holds a lock through the descriptor. A copy could neither have that lock nor release it."""
+    try:
+        with open(f"/proc/self/fdinfo/{descriptor}", "rb", buffering=0) as facts:
+            return b"\nlock:" in facts.read()
+    except OSError:
+        return False
+
+
 class Descriptors:
     """The open files of this process."""
 

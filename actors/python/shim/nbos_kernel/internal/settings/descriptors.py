@@ -15,8 +15,7 @@ from types import CodeType
 from typing import Any, Literal, NamedTuple
 
 from nbos_kernel.internal.project import renames
-from nbos_kernel.internal.project.identity import Inode, inode
-from nbos_kernel.kinds.paths import is_locked
+from nbos_kernel.internal.project.identity import Inode, inode, is_locked
 from nbos_kernel.settings.setting import Setting
 
 # A longer container is data.
