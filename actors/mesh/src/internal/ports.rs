@@ -10,7 +10,7 @@ use tokio::net::TcpSocket;
 /// The oldest reservation ends beyond this number, because each takes a file descriptor.
 const KEPT: usize = 128;
 
-/// Returns a free address that the system gives to nobody else while this process lives. A server of any process can listen there,
+/// The system gives the returned address to nobody else while this process lives. A server of any process can listen there,
 /// also again after a crash, if it sets `SO_REUSEADDR` as the standard library does.
 pub fn reserve_port(ip: IpAddr) -> io::Result<SocketAddr> {
     // Linux passes over a bound port when it chooses one, but lets a socket that does not listen share it.

@@ -25,6 +25,8 @@ MOVING = {
 }
 STAYING = {
     "pipe": "end, fd = os.pipe()",
+    "duplicate": f"{OPEN}; other = os.dup(fd)",
+    "duplicate of an object": "f = open('a', 'w'); fd = os.dup(f.fileno())",
     "deleted": f"{OPEN}; os.remove('a')",
     "locked": f"{OPEN}; fcntl.flock(fd, fcntl.LOCK_EX)",
 }

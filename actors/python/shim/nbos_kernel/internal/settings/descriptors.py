@@ -129,7 +129,9 @@ def _as_now(it: _Descriptor, own: _Own, process: bytes) -> _Descriptor:
     with suppress(OSError):
         path, position = os.readlink(f"/proc/self/fd/{it.number}"), os.lseek(it.number, 0, os.SEEK_CUR)
         is_file = os.path.isfile(path) or os.path.isdir(path) or path == os.devnull
-        if is_file and inode(path) == own.inode and not is_locked(it.number):
+        # Descriptors from `dup` share one position, which copies would not.
+        may_share = own.role == "original" and os.path.isfile(path) and own.inode in map(inode, _numbers() - {it.number})
+        if is_file and not may_share and inode(path) == own.inode and not is_locked(it.number):
             is_bare, flags = it.is_bare or (own.role == "copy" and position != it.position), fcntl.fcntl(it.number, fcntl.F_GETFL)
             return _Descriptor(it.number, it.variables, process, is_bare, renames.to_store(path), flags, position, os.path.getsize(path))
     return _Descriptor(it.number, it.variables, process, it.is_bare)
