@@ -8,10 +8,11 @@ from moving import moving
 
 # The import turns off the idle pass and the cheap look at everything, which would find any change.
 LIBRARY = """
-import ctypes, queue, weakref
-from nbos_kernel.graph import capture, scrub
-capture.FULL_PASS = capture._SHARE = 0
-scrub.Scrub._later = lambda *_: None
+import ctypes, queue, sys, weakref
+if "nbos_kernel" in sys.modules:
+    from nbos_kernel.graph import capture, scrub
+    capture.FULL_PASS = capture._SHARE = 0
+    scrub.Scrub._later = lambda *_: None
 _kept, _watched, level = queue.SimpleQueue(), weakref.WeakSet(), 0
 def keep(it): _kept.put(it)
 def watch(it): _watched.add(it)

@@ -302,7 +302,7 @@ class Capture:
             self._unnamed.holds.doubt(self._session.groups.by_key)
 
     def _is_trusted(self, group: Group) -> bool:
-        return group.cost >= _LARGE and group.looked == self._session.groups.doubts
+        return group.cost >= _LARGE and {group.looked, *(it.looked for it in group.islands)} == {self._session.groups.doubts}
 
     def idle_groups(self, keys: Iterable[str], give_way: Callable[[], None]) -> tuple[Delta, bool]:
         """Another part: these groups. False when it was interrupted."""
@@ -460,11 +460,11 @@ class Capture:
         return reasons
 
     def _variables(self, delta: Delta, names: Names, plain: bool = False, trusted: Iterable[str] = ()) -> dict[str, str]:
-        session, (current, _, gone) = self._session, names
+        session, (current, rebound, gone) = self._session, names
         places = set() if plain else self._look_at_places()
         reasons = self._what_to_capture(names, plain)
-        touched = reasons.keys() - trusted
-        now = session.places.now
+        touched, now = reasons.keys() - trusted, session.places.now
+        self._unnamed.doubt_islands(self._plan, touched, {*rebound, *gone, *self._unverified}, self.may_all_differ())
         touched -= {member for member in now if member in touched and (plain or session.places.same(member))}
         touched |= places
         if self._whole:

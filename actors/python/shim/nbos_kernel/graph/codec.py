@@ -9,7 +9,7 @@ import struct
 import sys
 import threading
 from collections.abc import Callable, Collection, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 from nbos_kernel.graph.groups import is_class
@@ -57,6 +57,8 @@ class Context:
     heap: Heap | None = None
     # `Codec.dump` leaves its pickler's memo here.
     memo: Any = None
+    # The reduce values of the entries of islands, by their identities.
+    entries: dict[int, Any] = field(default_factory=dict)
 
 
 class Codec:
@@ -117,6 +119,7 @@ class Codec:
             if type(pickler) is StatePickler:
                 pickler.persistent_id = scanner.if_met(heap.reference)
         pickler.cuttings, pickler.heap, pickler.whole_families = cuttings, heap, families or {}
+        pickler.entries = {} if context is None else context.entries
         pickler.name, pickler.classes, pickler.skeletons = name, set(of), skeletons
         pickler.dump(Call(orders.restore, obj, Orders()) if facts.has_sets and not rebuild.Context.has_older_nodes else obj)
         if families is None and any(len(it) > 1 for it in pickler.families.values()):

@@ -13,6 +13,7 @@ from types import CodeType
 from typing import Any
 
 from nbos_kernel.graph.walk import Facts, Walker
+from nbos_kernel.internal.graph.routes import Island, Routes
 from nbos_kernel.internal.objects.heap import Column, Unit
 from nbos_kernel.objects.filling import Untouched
 from nbos_kernel.objects.pins import BOOK, Pin
@@ -109,6 +110,8 @@ class Group:
     untouched: Untouched | None = None
     # The number of the first cell whose change the stored version may lack (``stale``); 0 if it lacks none.
     stale_since: int = 0
+    # Only a group with islands has these.
+    routes: Routes | None = None
     names: list[str] = field(init=False)
 
     def __post_init__(self) -> None:
@@ -124,7 +127,15 @@ class Group:
     def unsent(self) -> None:
         """Others do not have its content."""
         self.fingerprint, self.received, self.held, self.flat, self.seal, self.looked = b"unsent", None, NOTHING, None, None, -1
-        self.packed = self.core = None
+        self.packed = self.core = self.routes = None
+
+    @property
+    def islands(self) -> list[Island]:
+        return [] if self.routes is None else list(self.routes.islands.values())
+
+    def behind(self, names: Iterable[str]) -> list[Facts]:
+        """The facts of the parts to which these names may lead."""
+        return [self.facts] if self.routes is None else [self.routes.parts[it] for it in self.routes.reached(names)]
 
     @property
     def needed(self) -> bool:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Container, Iterable
 from contextlib import closing, suppress
+from functools import partial
 from typing import Any
 
 from nbos_kernel.graph.codec import Context, stand_in
@@ -27,7 +28,7 @@ from nbos_kernel.graph.groups import (
 )
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Facts, Walker, nans_of
-from nbos_kernel.internal.graph import appendix, flat, seals
+from nbos_kernel.internal.graph import appendix, flat, islands, seals
 from nbos_kernel.internal.graph.stale import passes
 from nbos_kernel.internal.objects import scanner
 from nbos_kernel.internal.objects.heap import Heap, Scan, keep_left_out
@@ -143,6 +144,9 @@ class Look:
     def _verify(self, touched: list[str]) -> list[str]:
         """Look at groups one by one. Returns the members that need more than that."""
         groups, done, rest = self._session.groups, set[str](), list[str]()
+        for it in [it for it in groups.of(touched) if it.routes]:
+            with self._session.costs.of(it.members):
+                islands.verify(self._session, it, self._named_nans(), is_idle=self._give_way)
         for key, aliases in appendix.wanted(self._session, touched).items():
             members = groups.by_key[key].members
             with self._session.costs.of(members):
@@ -156,7 +160,7 @@ class Look:
                 done.add(group.key)
                 with self._session.costs.of(group.members):
                     # A large group is walked only once, so not before it is grouped anew.
-                    is_large = group.facts.entries or (seals.is_worth(group) and not _has_foreign_pins(group))
+                    is_large = group.facts.entries or group.routes or (seals.is_worth(group) and not _has_foreign_pins(group))
                     if not group.stale_since and (self._is_sealed(group) or (not is_large and self._same_shape(group))):
                         group.looked = self._session.groups.doubts
                     else:
@@ -246,14 +250,13 @@ class Look:
         session = self._session
         self._cutter = Cutter(session.chunks)  # the last one has copies of containers, which count as references
         for group in self._pickled:
-            if (
-                session.groups.by_key.get(group.key) is group
-                and group.flat is None
-                and (seals.is_worth(group) or seals.is_of_module(group))
-            ):
-                with session.costs.of(group.members):
+            if session.groups.by_key.get(group.key) is not group or group.flat is not None:
+                continue
+            with session.costs.of(group.members):
+                are_sealed = group.routes is None or islands.seal(session, group, self._named_nans(), is_idle=self._give_way)
+                if are_sealed and (seals.is_worth(group) or seals.is_of_module(group)):
                     now = self._seal_of(group)
-                group.seal = now if not session.chunks.copies or now == self._seals.get(group.key) else None
+                    group.seal = now if not session.chunks.copies or now == self._seals.get(group.key) else None
 
     def _seal_of(self, group: Group) -> int | None:
         try:
@@ -328,14 +331,15 @@ class Look:
     def _restructure(self, touched: list[str], scan: Scan) -> None:
         groups = self._session.groups
         walker = self._walker(groups.owner)
-        walker.scan = scan
+        walker.scan, finder = scan, islands.Finder(self._session, walker, self._cutter.store, self._old)
         classes: dict[str, Any] = {}
         broken: dict[str, str] = {}
         try:
-            self._walk_all(touched, walker, classes, broken)
+            self._walk_all(touched, walker, finder, classes, broken)
             scan.protect()
+            finder.join()
             self._keep_together(walker)
-            self._regroup(walker, classes, broken)
+            self._regroup(walker, finder, classes, broken)
         except BaseException as error:
             if not self._postpones(error, [*touched, *walker.facts, *(it.members[0] for it in self._old.values())]):
                 for group in self._old.values():
@@ -350,15 +354,20 @@ class Look:
                 self._session.bindings.note(member, id(self._session.namespace[member]))
         self._drop_unneeded_classes()
 
-    def _walk_all(self, touched: list[str], walker: Walker, classes: dict[str, Any], broken: dict[str, str]) -> None:
+    def _walk_all(
+        self, touched: list[str], walker: Walker, finder: islands.Finder, classes: dict[str, Any], broken: dict[str, str]
+    ) -> None:
         session, groups, old = self._session, self._session.groups, self._old
         work = sorted(set(touched))
-        while work or walker.met:
+        while True:
             for group in walker.met:  # shares an object with what was walked: its members join in
                 work.extend(group.members)
             walker.met.clear()
             if not work:
-                break
+                if (step := finder.next_step()) is None:
+                    break
+                work += self._take_step(step, walker, classes, broken)
+                continue
             member = work.pop()
             if member in walker.facts:
                 continue
@@ -377,27 +386,34 @@ class Look:
                 value = classes[member] if is_class(member) else self._value(member, {})
             except KeyError:
                 continue
-            self._at_hand = (member,)
-            try:
-                with session.costs.of(self._at_hand):
-                    facts = walk_one(walker, member, value)
-                    walker.join_heaps()
-            except Exception as error:  # objects of the notebook are asked in there
-                if not passes(error):
-                    if walker.scan is not None and walker.scan.has_begun and walker.is_scanned(member):
-                        raise scanner.Refused from error
-                    broken[member] = f"NB0904: it could not be looked through: {type(error).__name__}: {error}"
-                elif not self._postpones(error, [member]):
-                    raise
-                facts = walker.facts[member]
-            for name in facts.uses:
-                if name not in walker.facts and session.places.also(name) and name not in groups.by_member:
-                    work.append(name)
-            for tracker_id, cls in facts.classes.items():
-                name = class_member(tracker_id)
-                classes[name] = cls
-                if not (name in walker.facts or session.is_outdated(name) or name in groups.unreached or self._has_held(name)):
-                    work.append(name)
+            if not finder.delays(member, value):
+                work += self._take_step((member, partial(walk_one, walker, member, value)), walker, classes, broken)
+
+    def _take_step(self, step: islands.Step, walker: Walker, classes: dict[str, Any], broken: dict[str, str]) -> list[str]:
+        """Gives the modules and classes that have to be walked too."""
+        session, groups, (member, walk), work = self._session, self._session.groups, step, []
+        self._at_hand = (member,)
+        try:
+            with session.costs.of(self._at_hand):
+                facts = walk()
+                walker.join_heaps()
+        except Exception as error:  # objects of the notebook are asked in there
+            if not passes(error):
+                if walker.scan is not None and walker.scan.has_begun and walker.is_scanned(member):
+                    raise scanner.Refused from error
+                broken[member] = f"NB0904: it could not be looked through: {type(error).__name__}: {error}"
+            elif not self._postpones(error, [member]):
+                raise
+            facts = walker.found
+        for name in facts.uses:
+            if name not in walker.facts and session.places.also(name) and name not in groups.by_member:
+                work.append(name)
+        for tracker_id, cls in facts.classes.items():
+            name = class_member(tracker_id)
+            classes[name] = cls
+            if not (name in walker.facts or session.is_outdated(name) or name in groups.unreached or self._has_held(name)):
+                work.append(name)
+        return work
 
     def _has_held(self, member: str) -> bool:
         """Whether this look has found the seal of its group unbroken."""
@@ -412,7 +428,7 @@ class Look:
                 if all(ids.get(name) == id(namespace[name]) for name in group.names):
                     walker.tie(group.members)
 
-    def _regroup(self, walker: Walker, classes: dict[str, Any], broken: dict[str, str]) -> None:
+    def _regroup(self, walker: Walker, finder: islands.Finder, classes: dict[str, Any], broken: dict[str, str]) -> None:
         session, made = self._session, []
         try:
             for members in walker.groups().values():
@@ -420,12 +436,10 @@ class Look:
                     self._unsent.update(members)
                     continue
                 ordered = in_order(members)
-                facts = walker.facts[ordered[0]]
-                for member in ordered[1:]:
-                    facts.merge(walker.facts[member])
+                facts, routes = finder.of(ordered)
                 facts.classes.update({m[len(CLASS_PREFIX) :]: classes[m] for m in ordered if is_class(m)})
                 values = {m: classes[m] if is_class(m) else self._value(m, {}) for m in ordered}
-                group = Group(key_of(ordered), ordered, facts, looked=session.groups.doubts)
+                group = Group(key_of(ordered), ordered, facts, looked=session.groups.doubts, routes=routes)
                 self._at_hand = ordered
                 with session.costs.of(ordered):
                     made += self._capture(group, values, broken, walker.scan if facts.entries else None)
@@ -439,11 +453,11 @@ class Look:
         session, context = self._session, Context(self._cutter)
         try:
             sound = {m: stand_in(v, m, broken[m]) if m in broken and not is_class(m) else v for m, v in values.items()}
-            if scan is None:
-                payload = session.codec.dump_isolated(sound, group.facts, context)
-            else:
-                context.heap = Heap(scan, group.facts.tokens, group.facts.entries, group.facts.nodes)
-                payload, group.units = session.codec.dump(sound, group.facts, context), context.heap.units
+            context.heap = None if scan is None else Heap(scan, group.facts.tokens, group.facts.entries, group.facts.nodes)
+            dump = partial(session.codec.dump if scan else session.codec.dump_isolated, sound, group.facts, context)
+            payload = islands.dump(session, group, context, dump)
+            if context.heap is not None:
+                group.units = context.heap.units
                 context.heap.check_use()
             group.fingerprint = payload.fingerprint()
             group.layouts = self._cutter.store.layouts(payload.buffers)

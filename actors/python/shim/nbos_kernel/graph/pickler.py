@@ -111,6 +111,7 @@ class StatePickler(cloudpickle_package.Pickler):
         # The containers that travel in segments, by their identities.
         self.cuttings: dict[int, Cutting] = {}
         self.heap: Heap | None = None
+        self.entries: dict[int, Any] = {}
         # Objects that lie in one block of compiled code, by its address: those met so far, and all that a first pass has met.
         self.families: dict[int, dict[int, Any]] = {}
         self.whole_families: dict[int, dict[int, Any]] = {}
@@ -129,6 +130,8 @@ class StatePickler(cloudpickle_package.Pickler):
         shape = self._shapes.get(cls)
         if shape is not None:
             return self._instance(obj, shape)
+        if self.entries and id(obj) in self.entries:
+            return self.entries[id(obj)]
         if cls is Cutting:
             return obj.reduced()  # it sends chunks, and an interrupt must not become a pin
         if cls is Call:

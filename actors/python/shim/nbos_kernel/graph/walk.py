@@ -168,6 +168,10 @@ class Walker:
         self.is_scanned: Callable[[str], bool] = lambda _: False
         self.scan: Scan | None = None
         self.follows_ids = True
+        # If this is set, it gets the objects that may be entries of ``islands``, each with the members that hold it.
+        self.put_off: dict[int, tuple[Any, list[str]]] | None = None
+        # By member, the earlier members whose objects it has met.
+        self.leads_to: dict[str, set[str]] = {}
         self._may_enter = False
         self._outside: list[Any] = []
         self._nodes: set[int] = set()  # the tokens that are nodes of a heap, too
@@ -189,6 +193,7 @@ class Walker:
     def tie(self, members: tuple[str, ...]) -> None:
         """Joins walked members that share an object which the walk cannot see."""
         for member in members[1:]:
+            self._parent.setdefault(member, member)
             self._parent[self.find(member)] = self.find(members[0])
 
     def variable(self, name: str, value: Any) -> Facts:
@@ -204,6 +209,25 @@ class Walker:
             self.meet(value)
         self._walk_and_scan([*parts.relatives(value, self.namespace.values()), value])
         return facts
+
+    def entry(self, name: str, obj: Any, facts: Facts) -> Facts:
+        """Walks an object that was put off, under a name that is no member's."""
+        self._start(name)
+        del self.facts[name]
+        self.found, put_off, self.put_off = facts, self.put_off, None
+        try:
+            self._walk_and_scan([obj])
+        finally:
+            self.put_off = put_off
+        return facts
+
+    def has_met(self, tokens: frozenset[int]) -> bool:
+        is_scanned = self.scan is not None and self.scan.has_begun and self.scan.met(list(tokens))
+        return bool(is_scanned) or not (self._seen.keys().isdisjoint(tokens) and self._copies.keys().isdisjoint(tokens))
+
+    def with_copies(self) -> set[str]:
+        """The members that have told of `copies`."""
+        return set[str]().union(*self._copies.values())
 
     def _walk_and_scan(self, starts: list[Any]) -> None:
         self._may_enter = self.is_scanned(self._member) and not self.found.identities
@@ -291,6 +315,9 @@ class Walker:
                 facts.types.add(cls)
                 kind = known(cls)
                 if kind.sharing is _NOTHING:
+                    continue
+                if kind.forms_islands and self._may_enter and self.put_off is not None:
+                    self.put_off.setdefault(id(obj), (obj, []))[1].append(self._member)
                     continue
             if self._may_enter:
                 # A graph of small objects has no large container. It shows by a long run of mostly plain ones.
@@ -520,6 +547,7 @@ class Walker:
     def _join(self, other: str) -> None:
         if other is not self._member:
             self._parent[self.find(other)] = self.find(self._member)
+            self.leads_to.setdefault(self._member, set()).add(other)
 
     def _is_notebook_class(self, cls: type) -> bool:
         known = self._notebook_classes.get(cls)

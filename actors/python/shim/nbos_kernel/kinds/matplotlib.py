@@ -44,6 +44,7 @@ class Part(Kind):
     """All figures refer to the same constants of matplotlib. If these joined them, each new figure would send all earlier ones again."""
 
     types: tuple[Type, ...] = tuple(f"matplotlib.{name}" for name in _PARTS)
+    forms_islands = True
 
     def walk(self, walker: Walker, part: Any) -> None:
         constants = _constants(weakref.ref(walker))

@@ -71,6 +71,8 @@ class Kind:
     is_value = False
     # Whether `digest` is only for classes of libraries: objects of a class that the notebook derived hold more.
     of_libraries = False
+    # Whether many of its objects hang together and seldom refer to anything else (``islands``). It needs `children` and weak references.
+    forms_islands = False
     # This is set for the pass before a planned move, in which no kind may rely on an earlier answer.
     distrusts = False
 
@@ -151,7 +153,7 @@ class _Guard(Kind):
 class Known:
     """The answers for the instances of one class. None: nothing special is known."""
 
-    __slots__ = ("children", "digest", "is_value", "reach", "reduce", "sharing", "state", "stays", "walk")
+    __slots__ = ("children", "digest", "forms_islands", "is_value", "reach", "reduce", "sharing", "state", "stays", "walk")
 
     def __init__(self, cls: type) -> None:
         for base in cls.__mro__:
@@ -161,6 +163,7 @@ class Known:
         self.sharing = Sharing.OBJECT if shared is None else shared.sharing(cls)
         self.children: Callable[[Any], Iterable[Any]] | None = None if below is None else below.children
         self.walk: Callable[[Walker, Any], None] | None = below.walk if below is not None and _answers(below, "walk") else None
+        self.forms_islands = below is not None and below.forms_islands
         self.stays: Callable[[Any], str | None] | None = None if stays is None else stays.stays
         self.reduce: Callable[[StatePickler, Any], Any] | None = None
         if travel is not None:
@@ -228,6 +231,10 @@ def stays(x: Any) -> bool:
     cls: Any = type(x)
     asked = known(cls).stays
     return asked is not None and bool(asked(x))
+
+
+def may_have_islands() -> bool:
+    return any(it.forms_islands for it in _DERIVED["children"].values())
 
 
 def full_name(cls: type) -> str:

@@ -24,6 +24,8 @@ class Context:
 
     namespace: dict[str, Any] = {}
     shell: Any = None
+    # This loads a payload that lies inside another one.
+    load: Any = None
     # Nodes of an older version read the payloads, which may therefore call only released functions.
     has_older_nodes = False
     # The tracker holds classes weakly; between its skeleton and its first use a class has no other holder.

@@ -25,7 +25,7 @@ from nbos_kernel.wire.delta import Packed, append
 
 def prepare(group: Group, memo: Any, packed: Packed) -> None:
     """The group is about to be sent as `packed`."""
-    if seals.is_worth(group) and not (group.pins or group.facts.identities):
+    if seals.is_worth(group) and not (group.pins or group.facts.identities or group.routes):
         memo = memo.copy()
         group.packed, group.numbers = packed, {token: memo[token][0] for token in group.facts.tokens if token in memo}
 

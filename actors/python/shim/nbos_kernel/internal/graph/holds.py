@@ -19,6 +19,7 @@ from typing import Any
 
 from nbos_kernel.graph.groups import CLASS_PREFIX, NOTHING, Group, is_class, is_variable
 from nbos_kernel.graph.session import Session
+from nbos_kernel.graph.walk import Facts
 from nbos_kernel.internal.objects import layouts, scanner
 from nbos_kernel.internal.objects.layouts import Sort
 from nbos_kernel.objects.classify import ATOMS, is_a
@@ -62,8 +63,9 @@ class Holds:
         self._session, self._groups = session, session.groups
         # A verdict lasts until a cell reaches its group.
         self._verdicts: dict[str, Hold] = {}
-        # The tokens, and the members that are no variables, which a cell with foreign code could reach.
-        self._tokens: set[int] = set()
+        # The tokens, and the members that are no variables, which a cell with foreign code could reach. Tokens are kept by key, with the
+        # facts that their group had then.
+        self._tokens: dict[str, tuple[weakref.ref[Facts], set[int]]] = {}
         self._members: set[str] = set()
         # By key, the looks that foreign code has caused since then.
         self._looks = Counter[str]()
@@ -86,12 +88,31 @@ class Holds:
     def exposed(self) -> set[str]:
         """The keys of the further groups that foreign code may change, because earlier foreign code could reach them."""
         groups = self._groups
-        # An object may have become a node of a heap.
-        self._tokens.update(scanner.tokens_at([it for it in self._tokens.difference(groups.owner) if it > 0]))
-        self._tokens &= groups.owner.keys()
+        self._follow_tokens()
         self._members &= groups.by_member.keys()
-        keys = {it.key for it in chain(map(groups.owner.__getitem__, self._tokens), map(groups.by_member.__getitem__, self._members))}
+        keys = {*self._tokens, *(groups.by_member[it].key for it in self._members)}
         return {it for it in keys if self._verdicts.get(it) is not Hold.FREE} - groups.unreached
+
+    def exposed_parts(self, group: Group) -> list[str]:
+        self._follow_tokens()
+        if group.routes is None or group.key not in self._tokens:
+            return []
+        return [name for name, it in group.routes.parts.items() if not self._tokens[group.key][1].isdisjoint(it.tokens)]
+
+    def _follow_tokens(self) -> None:
+        """The tokens of a group that was walked again may belong to other groups now."""
+        by_key, owner = self._groups.by_key, self._groups.owner
+        moved = [key for key, (facts, _) in self._tokens.items() if key not in by_key or by_key[key].facts is not facts()]
+        if tokens := set[int]().union(*[self._tokens.pop(key)[1] for key in moved]):
+            # An object may have become a node of a heap.
+            tokens.update(scanner.tokens_at([it for it in tokens.difference(owner) if it > 0]))
+            while tokens:
+                if (group := owner.get(token := tokens.pop())) is not None:
+                    self._tokens_of(group).update([token], own := tokens.intersection(group.facts.tokens))
+                    tokens -= own
+
+    def _tokens_of(self, group: Group) -> set[int]:
+        return self._tokens.setdefault(group.key, (weakref.ref(group.facts), set()))[1]
 
     def clear(self, reached: set[str]) -> None:
         """Foreign code is about to run. One count of a heap spares all further looks."""
@@ -103,17 +124,19 @@ class Holds:
                 names = set(group.names)
                 roots = [it for name, it in list(self._session.namespace.items())[::-1] if name in names]
                 if _is_explained(roots, self._named()):
-                    self._tokens.difference_update(group.facts.tokens)
+                    self._tokens.pop(group.key, None)
 
     def doubt(self, members: Iterable[str]) -> None:
         """Code has run that could reach these members."""
         for group in self._groups.of(members):
             self._verdicts.pop(group.key, None)
 
-    def expose(self, names: Iterable[str]) -> None:
+    def expose(self, names: set[str]) -> None:
         """A cell with these names has run foreign code."""
-        for group in self._groups.of(self._groups.closure(names, set())):
-            self._tokens.update(group.facts.tokens)
+        reads = set(names)
+        for group in self._groups.of(self._groups.closure(names, reads)):
+            if group.facts.tokens:
+                self._tokens_of(group).update(*(it.tokens for it in group.behind(reads)))
             del self._looks[group.key]
             self._members.update(it for it in group.members if not is_variable(it))
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import operator
 import pickle
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from itertools import chain
 from types import FunctionType
 from typing import Any
@@ -16,6 +16,8 @@ from typing import Any
 from nbos_kernel.graph.groups import CLASS_PREFIX, Group, is_class, scan_cost, segments_cost
 from nbos_kernel.graph.pickler import StatePickler
 from nbos_kernel.graph.session import Session
+from nbos_kernel.graph.walk import Facts
+from nbos_kernel.internal.graph.routes import Island
 from nbos_kernel.internal.kinds import hints
 from nbos_kernel.internal.kinds.twins import TWINS
 from nbos_kernel.internal.objects import layouts, scanner
@@ -61,15 +63,24 @@ def is_of_module(group: Group) -> bool:
 
 def of(session: Session, group: Group, nans: frozenset[int], inside: Iterable[int] = (), outside: Iterable[int] = ()) -> int | None:
     """None if the scanner cannot tell, or unless the group has objects at all addresses `inside` and at none `outside`."""
-    codec, facts = session.codec, group.facts
-    kept = map(id, chain.from_iterable(_values(group)))
-    how = rules(layouts.to_compare, codec.singletons, [*codec.by_name, *nans, *kept], codec.check or (lambda: None))
+    named = chain(nans, map(id, chain.from_iterable(_values(group))), *(it.entries for it in group.islands))
+    return _sign(session, lambda: session.values(group), group.facts, named, [*inside], [*outside])
+
+
+def of_island(session: Session, island: Island, nans: frozenset[int]) -> int | None:
+    """The seal of its group ends at its entries."""
+    return _sign(session, lambda: {"": island.objects()}, island.facts, nans, [], [])
+
+
+def _sign(session: Session, read: Callable[[], dict[str, Any]], facts: Facts, named: Iterable[int], *addresses: list[int]) -> int | None:
+    codec = session.codec
+    how = rules(layouts.to_compare, codec.singletons, [*codec.by_name, *named], codec.check or (lambda: None))
     # Only its reference count shows that an object is still private to a segment.
     counts = any(segment.ids for cut in facts.cuts.values() for segment in cut.segments)
     try:
-        values, describer = session.values(group), _Describer(session, group)
+        values, describer = read(), _Describer(session, facts)
         values |= {member: (classes.skeleton(it), classes.state(it)) for member, it in values.items() if is_class(member)}
-        return int(scanner.call(b"fingerprint", how, values, describer, facts.tokens, counts, [*inside], [*outside]))
+        return int(scanner.call(b"fingerprint", how, values, describer, facts.tokens, counts, *addresses))
     except Interrupted:
         raise
     except (Exception, scanner.Refused):  # noqa: BLE001 - the look that follows deals with errors of libraries
@@ -79,8 +90,8 @@ def of(session: Session, group: Group, nans: frozenset[int], inside: Iterable[in
 class _Describer(StatePickler):
     """Asks for reduce values, and writes nothing."""
 
-    def __init__(self, session: Session, group: Group) -> None:
-        super().__init__(Sink(), session.namespace, session.codec.singletons, group.facts)
+    def __init__(self, session: Session, facts: Facts) -> None:
+        super().__init__(Sink(), session.namespace, session.codec.singletons, facts)
         self._session, self._rounds = session, 0
 
     def __call__(self, hidden: list[Any]) -> list[Any]:

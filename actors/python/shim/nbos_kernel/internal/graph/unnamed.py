@@ -17,7 +17,7 @@ from typing import Any
 
 from nbos_kernel.graph.groups import NOTHING
 from nbos_kernel.graph.session import Session
-from nbos_kernel.graph.static import Plan
+from nbos_kernel.graph.static import DYNAMIC, Plan
 from nbos_kernel.internal.graph.holds import Holds
 from nbos_kernel.objects.bytecode import code_names
 from nbos_kernel.objects.libraries import library_of
@@ -83,12 +83,23 @@ class Unnamed:
             self.is_foreign |= bool(group.pins)
             self._has_modules |= bool(group.facts.uses)
             if group.held is NOTHING and not any(map(is_place, group.members)):
-                names.update(*group.facts.calls, filter(None, map(library_of, group.facts.types)))
+                for facts in group.behind(names | plan.names):
+                    names.update(*facts.calls, filter(None, map(library_of, facts.types)))
         return names
 
     def widened(self, scope: Scope) -> Scope:
         """Any setter may also hide in the user's modules, which are read in part, behind an assigned attribute or a computed name."""
         return replace(scope, foreign=self.is_foreign or self._has_modules or bool(scope.stores) or "getattr" in scope.names)
+
+    def doubt_islands(self, plan: Plan, touched: set[str], names: set[str], is_unknown: bool) -> None:
+        """The look at these members will leave out the islands to which neither the cell's names nor its detours lead."""
+        if groups := [(it, it.routes) for it in self._groups.of(touched) if it.routes]:
+            reads = set[str]()
+            self._groups.closure(touched, reads)
+            is_unknown = is_unknown or plan.everything or not reads.isdisjoint(DYNAMIC)
+            names = names.union(plan.names, reads, self._names, self.in_texts(plan, touched))
+            for group, routes in groups:
+                routes.doubt(routes.parts if is_unknown else names.union(self.holds.exposed_parts(group) if self.is_foreign else ()))
 
     def after(self, plan: Plan, names: set[str], reached: list[str]) -> None:
         """The cell's variables are captured. The cell itself may have made the pinned object or the callback that keeps a part of them."""
