@@ -26,6 +26,16 @@ def make():
 def set_level(new):
     global level
     level = new
+_weights, dumps = ctypes.c_int * 100_000, lambda: print("dump", file=open("dumps", "a"), flush=True)
+_libc = ctypes.CDLL(None); _libc.calloc.restype = ctypes.c_void_p
+class Model:
+    def __init__(self): self.handle = ctypes.c_void_p(_libc.calloc(100_000, 4))
+    def __del__(self): _libc.free(self.handle)
+    def weights(self): return _weights.from_address(self.handle.value)
+    def __call__(self): self.weights()[0] = 7
+    def __getstate__(self): return dumps() or {**vars(self), "handle": bytes(self.weights())}
+    def __setstate__(self, state):
+        vars(self).update(state); self.__init__(); ctypes.memmove(self.handle, state["handle"], 400_000)
 class Tool:
     def use(self, new): set_level(new)
     def fire(self): call()
@@ -85,6 +95,16 @@ HELD = {
     "writer": ("import csv, io; it = io.StringIO(); out = csv.writer(it)", "out.writerow([7]);", "it.getvalue()"),
     "fork": ("it = Counter(); os.register_at_fork(before=it)", "os.fork() or os._exit(0);", "it.n"),
     "own module": ("open('mine.py', 'w').write('log = [0]'); import mine; lib.keep(mine.log)", "lib.write()", "mine.log[0]"),
+    "model": ("it = [lib.Model()]; lib.keep(it[0])", "lib.notify()", "lib.call()", "it[0].weights()[0]"),
+    "weak model": ("it = [lib.Model()]; lib.watch(it[0])", "lib.notify()", "it[0].weights()[0]"),
+    "model after a count": ("it = lib.Model()", "lib.notify()", "lib.keep(it.__call__)", "lib.notify()", "lib.call()", "it.weights()[0]"),
+    "model in a function": ("it = lib.Model(); it.do = lambda m=it: m(); lib.keep(it.do)", "lib.call()", "it.weights()[0]"),
+    "handle of a model": (
+        "it = lib.Model(); lib.keep(lambda at=it.handle: lib.ctypes.memset(at, 7, 1))",
+        "lib.call()",
+        "it.weights()[0]",
+    ),
+    "list in a model": ("it = lib.Model(); it.log = [0]; lib.keep(it.log)", "lib.notify()", "lib.write()", "it.log[0]"),
     "plain cell": ("it = {}; sys.addaudithook(it.__setitem__)", "it.clear()", "print(id(0))", "7 * ('builtins.id' in it)"),
     "row in sqlite": (
         ROWS,
@@ -194,6 +214,14 @@ def test_callbacks_that_have_ended_or_travel_get_no_notice():
     made = "a, b, log = Counter(), Counter(), []; kept = weakref.finalize(a, log.append, 1); weakref.finalize(b, log.append, 2);"
     cells = ["import sys, tempfile, weakref; folder = tempfile.TemporaryDirectory()", COUNTER, made, "sys.setprofile(Counter())"]
     check_beside_plain([*cells, "del b; sys.setprofile(None)", MOVE, "del a; folder.cleanup(); log"])
+
+
+def test_a_model_that_no_library_holds_is_not_written_out_again(tmp_path):
+    with moving(NBOS_CHECK="off") as session:
+        session.run(with_library(tmp_path, LIBRARY), "models = {'a': lib.Model()}", "open('dumps', 'w').close()")
+        assert session.run("lib.notify()", "lib.notify()", "print(open('dumps').read())") == ""
+        assert session.run("len(models)", "open('dumps', 'w').close()", "lib.notify()", "print(open('dumps').read())") == ""
+        assert "dump" in session.run("len(models)", "print(open('dumps').read())")
 
 
 @pytest.mark.heavy

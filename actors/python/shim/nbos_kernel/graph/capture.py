@@ -156,7 +156,7 @@ class Capture:
                 _warn(text)
             session.places.before(self._scope())
             if self._unnamed.is_foreign or session.libraries.is_called():
-                self._unnamed.holds.clear(self._before)
+                self._unnamed.holds.clear(self._before, is_first=self._is_looked_at and not self.narrow)
         if session.groups.unknown:
             session.learn_those(session.groups.by_member if session.groups.cost < LEARN and not self.narrow else self._before)
         FILLING.touched(goes_on=self._beside_cells)
@@ -454,7 +454,7 @@ class Capture:
         add(self._before, "the cell's code leads to it")
         add(self._unverified & current, "an earlier capture was incomplete")
         if not plain and self._unnamed.is_foreign:
-            add(groups.closure(self._unnamed.holds.exposed(), set()) - groups.unreached, "a library may have kept a part of it")
+            add(self._unnamed.holds.at_risk(reasons), "a library may have kept a part of it")
         if not plain and groups.cost < max(FULL_PASS, _SHARE * (time.perf_counter() - self._began)):
             add(groups.by_member, _CHEAP)
         return reasons

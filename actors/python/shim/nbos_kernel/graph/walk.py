@@ -64,6 +64,10 @@ class NeedsScan(Exception):
     """A walk without a scan has come to an entry."""
 
 
+class OwnRef(weakref.ref[Any]):
+    """The class tells the shim's weak references from those through which a library can reach the object."""
+
+
 class Facts:
     """What was found below one variable or class."""
 
@@ -369,7 +373,7 @@ class Walker:
                     facts.speaks |= has_destructor[cls]
                     facts.has_sets |= issubclass(cls, (set, frozenset))
                 if has_destructor[cls]:
-                    facts.mortals.append(weakref.ref(obj) if cls.__weakrefoffset__ else id(obj))
+                    facts.mortals.append(OwnRef(obj) if cls.__weakrefoffset__ else id(obj))
                 if kind.walk is not None:
                     kind.walk(self, obj)
                 elif kind.children is not None:

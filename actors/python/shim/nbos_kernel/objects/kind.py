@@ -71,7 +71,7 @@ class Kind:
     is_value = False
     # Whether `digest` is only for classes of libraries: objects of a class that the notebook derived hold more.
     of_libraries = False
-    # Whether many of its objects hang together and seldom refer to anything else (``islands``). It needs `children` and weak references.
+    # Whether the objects of its library hang together in large numbers, and seldom refer to anything else (``islands``).
     forms_islands = False
     # This is set for the pass before a planned move, in which no kind may rely on an earlier answer.
     distrusts = False
@@ -163,7 +163,7 @@ class Known:
         self.sharing = Sharing.OBJECT if shared is None else shared.sharing(cls)
         self.children: Callable[[Any], Iterable[Any]] | None = None if below is None else below.children
         self.walk: Callable[[Walker, Any], None] | None = below.walk if below is not None and _answers(below, "walk") else None
-        self.forms_islands = below is not None and below.forms_islands
+        self.forms_islands = bool(cls.__weakrefoffset__) and any(str(it.__module__).partition(".")[0] in _OF_ISLANDS for it in cls.__mro__)
         self.stays: Callable[[Any], str | None] | None = None if stays is None else stays.stays
         self.reduce: Callable[[StatePickler, Any], Any] | None = None
         if travel is not None:
@@ -194,6 +194,7 @@ _QUESTIONS = {
 # By question: the kinds of exactly these classes, and those of all that is derived from them.
 _EXACT: dict[str, dict[Type, Kind]] = {name: {} for name in _QUESTIONS}
 _DERIVED: dict[str, dict[Type, Kind]] = {name: {} for name in _QUESTIONS}
+_OF_ISLANDS: set[str] = set()
 
 
 def register(cls: type[Kind]) -> None:
@@ -201,6 +202,7 @@ def register(cls: type[Kind]) -> None:
     if not isinstance(cls.types, (tuple, list)) or not all(isinstance(it, (type, str)) for it in cls.types):
         raise TypeError(f"{cls.__name__}.types must be a tuple of classes or of their full names")
     kind = cls()
+    _OF_ISLANDS.update((it if isinstance(it, str) else it.__module__).partition(".")[0] for it in cls.types if cls.forms_islands)
     asked = {question: kind for question, methods in _QUESTIONS.items() if any(_answers(kind, it) for it in methods)}
     if not cls.__module__.startswith("nbos_kernel.") and asked.keys() & {"reduce", "children"}:
         asked["reduce"] = guard = _Guard(kind)
@@ -231,10 +233,6 @@ def stays(x: Any) -> bool:
     cls: Any = type(x)
     asked = known(cls).stays
     return asked is not None and bool(asked(x))
-
-
-def may_have_islands() -> bool:
-    return any(it.forms_islands for it in _DERIVED["children"].values())
 
 
 def full_name(cls: type) -> str:

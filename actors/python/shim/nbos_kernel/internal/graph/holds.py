@@ -19,12 +19,17 @@ from typing import Any
 
 from nbos_kernel.graph.groups import CLASS_PREFIX, NOTHING, Group, is_class, is_variable
 from nbos_kernel.graph.session import Session
-from nbos_kernel.graph.walk import Facts
+from nbos_kernel.graph.walk import Facts, OwnRef
+from nbos_kernel.internal.graph import seals
 from nbos_kernel.internal.objects import layouts, scanner
 from nbos_kernel.internal.objects.layouts import Sort
 from nbos_kernel.objects.classify import ATOMS, is_a
+from nbos_kernel.objects.kind import known
+from nbos_kernel.settings.holders import attributes
 from nbos_kernel.settings.modules import is_made_here
 from nbos_kernel.settings.places import is_place
+from nbos_kernel.settings.torch_options import neutral
+from nbos_kernel.wire.chunks import Interrupted
 
 # Counting more references would take longer than most looks.
 _MOST = 1000
@@ -34,6 +39,8 @@ _MOST_CLASSES = 12
 _LOOKS_A_COUNT, _LARGE_HEAP = 3, 250_000
 # A look of so many seconds is not worth saving.
 _CHEAP = 0.001
+# Hooks write so many bytes in the time that the count of one object takes.
+_BYTES_AN_OBJECT = 300
 _SIZED: tuple[Any, ...] = (list, dict, set, deque, tuple, frozenset)
 # These are no tokens, but may lead to one.
 _LINKS = frozenset({tuple, frozenset, MethodType, BuiltinFunctionType})
@@ -72,20 +79,36 @@ class Holds:
         # By key, the references that tracebacks may explain.
         self._of_errors: dict[str, int] = {}
         self._were_held: set[str] = set()
+        # These members were looked at for foreign code alone, which earns them no second count.
+        self._at_risk: set[str] = set()
+        # By key, an exposed group with its free objects, and its seal without their hooks.
+        self._watched: dict[str, tuple[weakref.ref[Group], set[int], int]] = {}
 
     def held(self, reached: Container[str]) -> set[str]:
         """The keys of the groups that any code may change. This is asked before the cell, because a library may let go after its call."""
-        known, self._verdicts, named = self._verdicts, {}, None
+        earlier, self._verdicts, named = self._verdicts, {}, None
         has_failed = not self._session.shell.last_execution_succeeded
         for key, group in list(self._groups.by_key.items()):
             if group.held is NOTHING and (key not in reached or has_failed) and key not in self._groups.unreached:
-                if key not in known:
-                    known[key] = self._judge(group, named := named or Counter(map(id, self._named())))
-                self._verdicts[key] = known[key]
+                if key not in earlier:
+                    earlier[key] = self._judge(group, named := named or Counter(map(id, self._named())))
+                self._verdicts[key] = earlier[key]
         self._were_held = {key for key, it in self._verdicts.items() if it is Hold.HELD}
         return self._were_held
 
-    def exposed(self) -> set[str]:
+    def at_risk(self, reached: Container[str]) -> set[str]:
+        """Foreign code has run. Gives the members that it may have changed."""
+        reads = set[str]()
+        members = self._groups.closure(self._exposed(), reads) - self._groups.unreached
+        for key, (watched, free, seal) in list(self._watched.items()):
+            if (group := self._groups.by_key.get(key)) is None or group is not watched():
+                del self._watched[key]
+            elif key in members and key not in reached and reads.isdisjoint(group.members) and self._seal(group, free) == seal:
+                members.difference_update(group.members)
+        self._at_risk = {it for it in members if it not in reached}
+        return members
+
+    def _exposed(self) -> set[str]:
         """The keys of the further groups that foreign code may change, because earlier foreign code could reach them."""
         groups = self._groups
         self._follow_tokens()
@@ -114,9 +137,9 @@ class Holds:
     def _tokens_of(self, group: Group) -> set[int]:
         return self._tokens.setdefault(group.key, (weakref.ref(group.facts), set()))[1]
 
-    def clear(self, reached: set[str]) -> None:
-        """Foreign code is about to run. One count of a heap spares all further looks."""
-        for group in self._groups.of(self.exposed() - reached):
+    def clear(self, reached: set[str], *, is_first: bool) -> None:
+        """Foreign code is about to run. One count of a heap spares all further looks. `is_first` is false for a cell inside a cell."""
+        for group in self._groups.of(self._exposed() - reached):
             is_due = self._looks[group.key] == (_LOOKS_A_COUNT if group.facts.nodes > _LARGE_HEAP else 0)
             self._looks[group.key] += 1
             if is_due and group.facts.nodes and len(group.names) == len(group.members):
@@ -125,11 +148,39 @@ class Holds:
                 roots = [it for name, it in list(self._session.namespace.items())[::-1] if name in names]
                 if _is_explained(roots, self._named()):
                     self._tokens.pop(group.key, None)
+                    continue
+            if is_due and is_first and (free := self._free(group)) and (seal := self._seal(group, free)) is not None:
+                self._watched[group.key] = weakref.ref(group), free, seal
+
+    def _seal(self, group: Group, free: set[int]) -> int | None:
+        with suppress(Interrupted), neutral(), self._session.costs.of(group.members):
+            return seals.without_hooks(self._session, group, free)
+        return None
+
+    def _free(self, group: Group) -> set[int]:
+        """The objects that no library can reach, if hooks write many bytes for each, as for a boosted model. Those whose kind knows more
+        references than the collector are not among them, and neither is memory."""
+        facts = group.facts
+        if group.size < _BYTES_AN_OBJECT * max(_MOST, len(facts.tokens), facts.nodes + facts.items) or facts.cuts or group.routes:
+            return set()
+        if len(group.names) < len(group.members) or not scanner.IS_LOADED:
+            return set()
+        objects, inner = _below(map(self._session.namespace.get, group.names), set(facts.tokens))
+        inner.update(map(id, self._named()))
+        held = [key for key in objects if _references(objects, key) - _OF_COUNT > inner[key] or _is_weakly_held(objects[key])]
+        free = objects.keys() - _below(map(objects.__getitem__, held), objects)[0].keys()
+        classes: set[Any] = {type(objects[key]) for key in free}
+        hooked = {cls for cls in classes - _OF_PYTHON if known(cls).children is None and not layouts.to_compare(cls).sort}
+        # An attribute that a library holds may be a pointer to the state.
+        shared = objects.keys() - free
+        return {key for key in free if type(objects[key]) in hooked and shared.isdisjoint(map(id, attributes(objects[key]).values()))}
 
     def doubt(self, members: Iterable[str]) -> None:
         """Code has run that could reach these members."""
         for group in self._groups.of(members):
             self._verdicts.pop(group.key, None)
+            if self._watched.pop(group.key, None) and group.key not in self._at_risk:
+                del self._looks[group.key]
 
     def expose(self, names: set[str]) -> None:
         """A cell with these names has run foreign code."""
@@ -197,6 +248,22 @@ class Holds:
             inner.update(map(id, below))
             work += [(part, is_own) for part in below]
         return objects, inner, own
+
+
+def _is_weakly_held(obj: Any) -> bool:
+    return bool(weakref.getweakrefcount(obj)) and any(type(it) is not OwnRef for it in weakref.getweakrefs(obj))
+
+
+def _below(roots: Iterable[Any], among: Container[int]) -> tuple[dict[int, Any], Counter[int]]:
+    """The objects to which the collector's references lead from the roots, and how many of those references each has."""
+    objects, work = dict[int, Any](), list(roots)
+    first = len(work)
+    for it in work:
+        # An instance may have got its dictionary after the walk. A function would lead to its globals.
+        if id(it) not in objects and (id(it) in among or type(it) in _LINKS or type(it) is dict) and type(it) is not FunctionType:
+            objects[id(it)] = it
+            work += [part for part in gc.get_referents(it) if type(part) not in ATOMS]
+    return objects, Counter(map(id, work[first:]))
 
 
 def _is_explained(roots: list[Any], named: list[Any]) -> bool:

@@ -8,7 +8,6 @@ from __future__ import annotations
 import functools
 import gc
 import operator
-import weakref
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
@@ -18,13 +17,13 @@ from typing import Any
 from nbos_kernel.graph.codec import Context
 from nbos_kernel.graph.groups import Group, is_variable
 from nbos_kernel.graph.session import Session
-from nbos_kernel.graph.walk import Facts, Walker
+from nbos_kernel.graph.walk import Facts, OwnRef, Walker
 from nbos_kernel.internal.graph import seals
 from nbos_kernel.internal.graph.routes import Island, Routes
 from nbos_kernel.internal.graph.stale import passes
 from nbos_kernel.objects import rebuild
-from nbos_kernel.objects.classify import ATOMS, is_a
-from nbos_kernel.objects.kind import Call, known, may_have_islands
+from nbos_kernel.objects.classify import ATOMS
+from nbos_kernel.objects.kind import Call, known
 from nbos_kernel.objects.segments import Store, Stored
 from nbos_kernel.objects.survey import MANY
 from nbos_kernel.stored import stored
@@ -37,7 +36,7 @@ _SMALLEST = 500
 # The search for an entry near a variable ends after so many objects.
 _NEAR = 100
 _PART = "@entry:"
-_SIZED: tuple[Any, ...] = (list, dict, set, deque, tuple, frozenset)
+_SIZED = (list, dict, set, deque, tuple, frozenset)
 
 # A step of the walk comes with the member that it counts for.
 Step = tuple[str, Callable[[], Facts]]
@@ -80,14 +79,13 @@ class Finder:
         self._kept: list[Island] = []
         self._steps: Iterator[Step] = iter(())
         self._routes = Routes()
-        self._is_on = may_have_islands() and not (session.chunks.copies or rebuild.Context.has_older_nodes)
+        self._is_on = not (session.chunks.copies or rebuild.Context.has_older_nodes)
         walker.put_off = self._entries if self._is_on else None
 
     def delays(self, member: str, value: Any) -> bool:
         """Whether the member comes later. If a grid came before its frame, the frame would seem to lead to the grid."""
         if self._is_on and is_variable(member) and member not in self._waiting:
-            near = _near(value)
-            if any(map(_may_be_entry, near)):
+            if near := _near_entry(value):
                 self._waiting[member] = value
                 self._walker.met += filter(None, map(self._session.groups.owner.get, map(id, near)))
         return member in self._waiting
@@ -107,8 +105,8 @@ class Finder:
     def _holds(self, island: Island) -> bool:
         is_sent = island.packed is not None and all(map(self._store.has, island.packed.buffers))
         is_same = island.seal is not None and island.looked is not None and all(it is not None for it in island.objects())
-        has_same_entries = island.tokens.intersection(self._entries) == island.entries.keys()
-        return is_sent and is_same and has_same_entries and not self._walker.has_met(island.tokens)
+        used = island.tokens.intersection(self._entries)
+        return is_sent and is_same and bool(used) and used <= island.entries.keys() and not self._walker.has_met(island.tokens)
 
     def _walk(self, key: int) -> Facts:
         return self._walker.entry(_PART + str(key), self._entries[key][0], self._below.setdefault(key, Facts()))
@@ -139,15 +137,15 @@ class Finder:
     def _island(self, keys: list[int]) -> Island | None:
         facts = _merged(map(self._below.__getitem__, keys))
         tokens = frozenset(facts.tokens)
-        needs_group = facts.entries or facts.cuts or facts.classes or facts.uses or facts.addresses
+        needs_group = facts.entries or facts.cuts or facts.classes or facts.uses or facts.addresses or facts.mortals
         if needs_group or len(tokens) < _SMALLEST or min(tokens) < 0 or not tokens.issuperset(keys):
             return None
         # The same order gives the same bytes, so a planned move has nothing to send.
         keys = next((list(it.entries) for group in self._old.values() for it in group.islands if it.entries.keys() == set(keys)), keys)
-        return Island({key: weakref.ref(self._entries[key][0]) for key in keys}, facts, tokens)
+        return Island({key: OwnRef(self._entries[key][0]) for key in keys}, facts, tokens)
 
     def of(self, members: tuple[str, ...]) -> tuple[Facts, Routes | None]:
-        """The facts of a new group. It gets routes if some variable does not lead to all of its islands."""
+        """The facts of a new group. It gets routes if it is likely to change while an island does not."""
         walker, whole = self._walker, self._routes
         parts = {it: walker.facts[it] for it in members}
         parts |= {name: it for name, it in whole.parts.items() if walker.find(name) == walker.find(members[0])}
@@ -159,6 +157,8 @@ class Finder:
             return facts, None
         routes = Routes(parts, {it: whole.leads_to.get(it, set()) for it in parts}, islands, [it for it in members if not is_variable(it)])
         is_worth = len(islands) > 1 or any(routes.reached([it]).isdisjoint(islands) for it in members)
+        # ``fig`` and ``ax`` often get the next figure while ``axes`` keeps the last one.
+        is_worth |= len(members) > 1 and len(facts.tokens) > 10 * _SMALLEST
         return facts, routes if is_worth else None
 
 
@@ -204,19 +204,15 @@ def _merged(parts: Iterable[Facts]) -> Facts:
     return facts
 
 
-def _may_be_entry(obj: Any) -> bool:
-    cls: Any = type(obj)
-    with suppress(Exception):  # the walk reports a metaclass that raises
-        return known(cls).forms_islands
-    return False
-
-
-def _near(value: Any) -> list[Any]:
+def _near_entry(value: Any) -> list[Any]:
+    """The objects near this one, if an entry may be among them."""
     near = [value]
-    for it in near:
-        is_long = any(issubclass(type(it), base) and base.__len__(it) >= MANY for base in _SIZED)
-        if len(near) >= _NEAR:
-            break
-        if not (is_long or callable(it) or is_a(it, ModuleType) or _may_be_entry(it)):
-            near += [part for part in gc.get_referents(it)[:_NEAR] if type(part) not in ATOMS]
-    return near
+    with suppress(Exception):  # the walk reports a metaclass that raises
+        for it in near:
+            cls: Any = type(it)
+            if known(cls).forms_islands:
+                return near
+            if len(near) < _NEAR and not (callable(it) or issubclass(cls, ModuleType)):
+                if (cls in _SIZED and len(it) < MANY) or not issubclass(cls, _SIZED):
+                    near += [part for part in gc.get_referents(it)[:_NEAR] if type(part) not in ATOMS]
+    return []

@@ -6,9 +6,10 @@ reduce value, and the scanner goes on with that. Large memory counts by `Chunks.
 
 from __future__ import annotations
 
+import gc
 import operator
 import pickle
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from itertools import chain
 from types import FunctionType
 from typing import Any
@@ -64,21 +65,28 @@ def is_of_module(group: Group) -> bool:
 def of(session: Session, group: Group, nans: frozenset[int], inside: Iterable[int] = (), outside: Iterable[int] = ()) -> int | None:
     """None if the scanner cannot tell, or unless the group has objects at all addresses `inside` and at none `outside`."""
     named = chain(nans, map(id, chain.from_iterable(_values(group))), *(it.entries for it in group.islands))
-    return _sign(session, lambda: session.values(group), group.facts, named, [*inside], [*outside])
+    return _sign(_Describer(session, group.facts), lambda: session.values(group), named, [*inside], [*outside])
 
 
 def of_island(session: Session, island: Island, nans: frozenset[int]) -> int | None:
     """The seal of its group ends at its entries."""
-    return _sign(session, lambda: {"": island.objects()}, island.facts, nans, [], [])
+    return _sign(_Describer(session, island.facts), lambda: {"": island.objects()}, nans, [], [])
 
 
-def _sign(session: Session, read: Callable[[], dict[str, Any]], facts: Facts, named: Iterable[int], *addresses: list[int]) -> int | None:
-    codec = session.codec
+def without_hooks(session: Session, group: Group, free: Container[int]) -> int | None:
+    """The objects at these addresses count only by what they refer to, and not by their state in compiled code."""
+    describer = _WithoutHooks(session, group.facts)
+    describer.free = free
+    return _sign(describer, lambda: session.values(group), map(id, chain.from_iterable(_values(group))), [], [])
+
+
+def _sign(describer: _Describer, read: Callable[[], dict[str, Any]], named: Iterable[int], *addresses: list[int]) -> int | None:
+    codec, facts = describer.session.codec, describer.facts
     how = rules(layouts.to_compare, codec.singletons, [*codec.by_name, *named], codec.check or (lambda: None))
     # Only its reference count shows that an object is still private to a segment.
     counts = any(segment.ids for cut in facts.cuts.values() for segment in cut.segments)
     try:
-        values, describer = read(), _Describer(session, facts)
+        values = read()
         values |= {member: (classes.skeleton(it), classes.state(it)) for member, it in values.items() if is_class(member)}
         return int(scanner.call(b"fingerprint", how, values, describer, facts.tokens, counts, *addresses))
     except Interrupted:
@@ -92,7 +100,7 @@ class _Describer(StatePickler):
 
     def __init__(self, session: Session, facts: Facts) -> None:
         super().__init__(Sink(), session.namespace, session.codec.singletons, facts)
-        self._session, self._rounds = session, 0
+        self.session, self.facts, self._rounds = session, facts, 0
 
     def __call__(self, hidden: list[Any]) -> list[Any]:
         self._rounds += 1
@@ -102,10 +110,10 @@ class _Describer(StatePickler):
 
     def _describe(self, obj: Any) -> Any:
         cls: Any = type(obj)
-        if self._session.codec.check is not None:
-            self._session.codec.check()
+        if self.session.codec.check is not None:
+            self.session.codec.check()
         if cls is pickle.PickleBuffer or cls is bytearray:
-            return self._session.chunks.digest(pickle.PickleBuffer(obj).raw())
+            return self.session.chunks.digest(pickle.PickleBuffer(obj).raw())
         if cls is slice:
             return obj.start, obj.stop, obj.step
         if cls is FunctionType and TRACKED.of_globals(obj.__globals__) is not None:
@@ -113,7 +121,7 @@ class _Describer(StatePickler):
             code = id(obj.__globals__), id(obj.__code__), hash(obj.__code__)
             return code, _OF_FUNCTION(obj), hints.closure_of(obj), hints.of_function(obj), getattr(obj, "__type_params__", ())
         kind = known(cls)
-        if kind.state is not None and (state := kind.state(obj, self._session.chunks.digest)) is not None:
+        if kind.state is not None and (state := kind.state(obj, self.session.chunks.digest)) is not None:
             return state
         if cls in ATOMS and kind.reduce is None:
             return pickle.dumps(obj, 5)
@@ -130,3 +138,14 @@ class _Describer(StatePickler):
 
     def received(self, pin: Pin) -> Pin:
         return pin
+
+
+class _WithoutHooks(_Describer):
+    free: Container[int]
+
+    def _describe(self, obj: Any) -> Any:
+        return gc.get_referents(obj) if id(obj) in self.free else super()._describe(obj)
+
+    def pinned(self, obj: Any, why: str, kind: PinKind = "object") -> Pin:
+        """A hook leaves out such parts as pointers and locks."""
+        return Pin(str(id(obj)), "", "", "", kind=kind)
