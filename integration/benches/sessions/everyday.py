@@ -9,6 +9,7 @@ A session is a file in everyday/, whose cells end at lines `# %%`. Its first cel
 from __future__ import annotations
 
 import csv
+import re
 import statistics
 import sys
 import tempfile
@@ -39,9 +40,13 @@ The machine's speed drifts, so the servers take turns with each notebook. A cell
 
 A cell is *fast* if it takes at most 1.1 times its plain time plus 100 ms. A pause lasts until the server is idle, and
 1.5 s at most. Run All sends all cells at once. Imports are not counted, and the standbys finish theirs before the next
-cell. Outputs are compared as text, and a notice of nbos counts as a difference.
+cell. Outputs are compared as text without addresses, and a notice of nbos counts as a difference.
 [everyday.csv](everyday.csv) has all cells.
 """
+
+
+def text_of(reply: Reply) -> tuple[str, str]:
+    return reply.stdout, re.sub(r" at 0x[0-9a-f]+>", ">", reply.shown)
 
 
 @dataclass
@@ -58,7 +63,7 @@ class Cell:
         return self.seconds(mode) <= 1.1 * self.seconds(PLAIN) + 0.1
 
     def differs(self, mode: str) -> bool:
-        return any((own.stdout, own.shown) != (plain.stdout, plain.shown) for own, plain in zip(self.replies[mode], self.replies[PLAIN]))
+        return any(text_of(own) != text_of(plain) for own, plain in zip(self.replies[mode], self.replies[PLAIN]))
 
     def title(self) -> str:
         first = self.code.splitlines()[0][:60]

@@ -17,6 +17,11 @@ class Grid:
     def __repr__(self): return "grid"
 class Peeking(Grid):
     def __getstate__(self): return {**vars(self), "line": self.ax.lines[0]}
+class Choosy:
+    def __init__(self): self.n = 7
+    def __setstate__(self, state):
+        assert not __import__("os").path.exists("refuse")
+        vars(self).update(state)
 def counted(hook):
     def count(figure):
         print("figure", file=open("pickled", "a"), flush=True)
@@ -58,6 +63,8 @@ CASES = {
     "record inside": ("rows = [[n] for n in range(9000)]; g.ax.row = rows[3]", "rows[3].append(1)", "g.ax.row is rows[3], g.ax.row"),
     "among records": ("rows = [[n] for n in range(9000)]; rows[3].append(g.ax)", "rows[3][1].set_title('new');", "rows[3][1] is g.ax"),
     "another frame": ("df = df.dropna()", "g.data['c'] = 2", "0"),
+    "fewer entries": ("fig = lib.Figure(); axes = fig.subplots(2, 2); df.attrs['a'] = [axes]", "del fig", "len(axes[0, 0].figure.axes)"),
+    "colour bar": ("g.bar = g.figure.colorbar(g.ax.imshow([[1, 2]]))", "g.bar.mappable.set_clim(0, 9), g.bar.vmax"),
     "let go": ("import gc, weakref; w = weakref.ref(g.figure)", "g = _3; gc.collect(); print(w())", "0"),
 }
 QUICK = ("through the frame", "large array")
@@ -83,6 +90,36 @@ def test_a_pin_inside_a_figure_has_the_name_of_its_variable(tmp_path):
     with moving() as session:
         session.run(with_library(tmp_path, LIBRARY + GRIDS), *START, "import socket; g.ax.peer = socket.socket()", "df['c'] = 2")
         assert session.pinned() == ["g"]
+
+
+@pytest.mark.heavy
+def test_a_figure_that_one_host_cannot_load_comes_back(tmp_path):
+    with moving(NBOS_CHECK="off") as session:
+        session.run(with_library(tmp_path, LIBRARY + GRIDS), *START, "g.ax.more = lib.Choosy(), np.ones(99_999)")
+        session.run("open('refuse', 'w').close()")
+        session.move()
+        assert session.attempt("g.ax.more[0].n").reply["ename"] == "PinnedError"
+        session.run("import os; os.remove('refuse'); df['c'] = 2")
+        session.crash()
+        assert session.run("print(g.ax.more[0].n, g.ax.more[1].fill(2), g.ax.figure is g.figure, g.data.c[0])") == "7 None True 2"
+
+
+@pytest.mark.heavy
+def test_a_figure_whose_capture_was_interrupted_is_sent_later(tmp_path):
+    hook = """
+class Slow:
+    def __getstate__(self):
+        import os, signal
+        if os.path.exists("once"): os.remove("once"), signal.raise_signal(signal.SIGINT)
+        return {}
+"""
+    with moving(NBOS_CHECK="off") as session:
+        session.run(with_library(tmp_path, LIBRARY + GRIDS + hook), *START)
+        session.attempt("open('once', 'w').close(); g.ax.more = lib.Slow(); g" + TITLE)
+        assert "NB0906" in "".join(session.notices)
+        session.run("df['c'] = 2")
+        session.crash()
+        assert session.run("print(g.ax.get_title(), g.data.c[0])") == "new 2"
 
 
 STEPS = [

@@ -28,7 +28,9 @@ def of(obj: Any, but: Container[str] = ()) -> dict[str, Any]:
 
 def with_them(obj: Any, reduced: Any) -> Any:
     """The reduce value, with the additions that its state lacks."""
-    if type(reduced) is not tuple or reduced[0] is rebuild.pinned or not instances.attributes_of(obj):
+    if type(reduced) is not tuple or reduced[0] is rebuild.pinned or not (own := instances.attributes_of(obj)):
+        return reduced
+    if len(reduced) > 2 and type(reduced[2]) is dict and own.keys() <= reduced[2].keys():
         return reduced
     make, arguments, state, items, pairs, fill = (*reduced, None, None, None, None)[:6]
     given = [it for it in (state if type(state) is tuple else (state,)) if type(it) is dict]
