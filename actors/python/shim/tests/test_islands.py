@@ -14,6 +14,7 @@ class Grid:
         self.data, self.figure = data, Figure()
         self.ax = self.figure.subplots()
         self.ax.plot(data["a"].tolist())
+        self.ax.styles = [(at, None) for at in range(1500)]
     def __repr__(self): return "grid"
 class Peeking(Grid):
     def __getstate__(self): return {**vars(self), "line": self.ax.lines[0]}
@@ -65,6 +66,9 @@ CASES = {
     "another frame": ("df = df.dropna()", "g.data['c'] = 2", "0"),
     "fewer entries": ("fig = lib.Figure(); axes = fig.subplots(2, 2); df.attrs['a'] = [axes]", "del fig", "len(axes[0, 0].figure.axes)"),
     "colour bar": ("g.bar = g.figure.colorbar(g.ax.imshow([[1, 2]]))", "g.bar.mappable.set_clim(0, 9), g.bar.vmax"),
+    "long list from inside": ("styles = g.ax.styles", "styles[3] = []", "styles is g.ax.styles, styles[:5]"),
+    "records inside": ("rows = [[n] for n in range(9000)]", "g.ax.rows = rows[::2]", "rows[2].append(1)", "g.ax.rows[1] is rows[2]"),
+    "objects inside": ("a = np.array([{} for _ in range(9000)])", "g.ax.a = a[5:]", "a[5][1] = 2", "g.ax.a[0], g.ax.a.base is a"),
     "let go": ("import gc, weakref; w = weakref.ref(g.figure)", "g = _3; gc.collect(); print(w())", "0"),
 }
 QUICK = ("through the frame", "large array")

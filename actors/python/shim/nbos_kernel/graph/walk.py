@@ -396,7 +396,7 @@ class Walker:
 
     def _enters(self, obj: Any) -> bool:
         """False for an object that the scanner does not take for a node, or to which a cycle has led the walk back."""
-        if id(obj) in self._by_name:
+        if id(obj) in self._by_name or self._is_of_island(obj):
             return False
         # A variable's own tuple is met before the walk.
         if self._seen.get(id(obj)) is self._member and (type(obj) not in (tuple, frozenset) or ATOMS.issuperset(map(type, obj))):
@@ -408,6 +408,12 @@ class Walker:
             self._ends_at(obj)
             self._scanned(found)
         return bool(found.blocks)
+
+    def _is_of_island(self, obj: Any) -> bool:
+        """An island has no heap and no segments. An object that a variable has too keeps its own."""
+        if self._member in self.facts or self._seen.get(id(obj)) in self.facts or id(obj) in self._copies:
+            return False
+        return id(obj) not in self._owner and scanner.token_at(id(obj)) not in self._owner and scanner.met(id(obj)) is None
 
     def _ends_at(self, obj: Any) -> None:
         self.found.entries.add(id(obj))
@@ -478,6 +484,8 @@ class Walker:
         """The walk has met a large list or dictionary, or an array with these `values`. False when that does not travel in segments."""
         if values is not None and (id(container) in self.found.entries or id(container) in self.found.cuts):
             return True  # thousands of views may lead to one array
+        if self._is_of_island(container):
+            return False
         if values is not None and self._may_enter:
             if self.scan is None:
                 raise NeedsScan
