@@ -1,6 +1,9 @@
 """Figures that hang from a frame's group cost nothing while a cell uses only the frame, and none of their changes is missed."""
 
 import random
+import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 from beside import CRASH, MOVE, check_beside_plain, with_library
@@ -155,3 +158,8 @@ def test_a_standby_follows_random_changes(tmp_path, seed):
         steps += [pick(STEPS).format(g=pick(grids), h=pick(grids), f=pick(["df", "df2"]), n=n) for n in range(20)]
         steps += [CRASH, STATE]
     check_beside_plain(steps)
+
+
+def test_a_process_that_only_loads_knows_islands():
+    code = "import nbos_kernel.graph.apply, sys; sys.modules['nbos_kernel.rebuild'].island"
+    subprocess.run([sys.executable, "-c", code], check=True, cwd=Path(__file__).parents[1])

@@ -19,17 +19,16 @@ from nbos_kernel.graph.groups import Group, is_variable
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Facts, OwnRef, Walker
 from nbos_kernel.internal.graph import seals
-from nbos_kernel.internal.graph.routes import Island, Routes
+from nbos_kernel.internal.graph.routes import Island, Routes, load
 from nbos_kernel.internal.graph.stale import passes
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.kind import Call, known
 from nbos_kernel.objects.segments import Store, Stored
 from nbos_kernel.objects.survey import MANY
-from nbos_kernel.stored import stored
 from nbos_kernel.wire.chunks import Interrupted
 from nbos_kernel.wire.delta import pack
-from nbos_kernel.wire.streams import Body, Payload
+from nbos_kernel.wire.streams import Payload
 
 # Fewer mutable objects are pickled in a few milliseconds.
 _SMALLEST = 500
@@ -188,13 +187,6 @@ def _pickle(session: Session, island: Island, store: Store) -> bool:
     if not pickler.pins:
         island.packed = pack(Payload(sink.parts, sink.buffers), store.layouts(sink.buffers), session.chunks)
     return not pickler.pins
-
-
-@stored("rebuild.island")
-def load(inline: bytes, buffers: list[Any]) -> Any:
-    """The group's pickle gives read-only views of the received memory, which arrays must own."""
-    views = [memoryview(it) for it in buffers]
-    return rebuild.Context.load(Body(inline, [it.obj if memoryview(it.obj).nbytes == it.nbytes else bytearray(it) for it in views]))
 
 
 def _merged(parts: Iterable[Facts]) -> Facts:

@@ -1,4 +1,4 @@
-"""Which member of a group leads to which of its islands. A grid of seaborn leads to its frame, but the frame leads to no figure."""
+"""The islands of a group, and which member leads to which. A grid of seaborn leads to its frame, but the frame leads to no figure."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from nbos_kernel.graph.walk import Facts
+from nbos_kernel.objects import rebuild
+from nbos_kernel.stored import stored
 from nbos_kernel.wire.delta import Packed
+from nbos_kernel.wire.streams import Body
 
 
 @dataclass(eq=False)
@@ -26,6 +29,13 @@ class Island:
 
     def objects(self) -> list[Any]:
         return [it() for it in self.entries.values()]
+
+
+@stored("rebuild.island")
+def load(inline: bytes, buffers: list[Any]) -> Any:
+    """The group's pickle gives read-only views of the received memory, which arrays must own."""
+    views = [memoryview(it) for it in buffers]
+    return rebuild.Context.load(Body(inline, [it.obj if memoryview(it.obj).nbytes == it.nbytes else bytearray(it) for it in views]))
 
 
 @dataclass
