@@ -13,9 +13,10 @@ from nbos_kernel.internal.kinds import additions
 from nbos_kernel.kinds import instances
 from nbos_kernel.kinds import numpy_memory as arrays
 from nbos_kernel.objects.classify import is_notebook_class
-from nbos_kernel.objects.digests import Shown, hash_of
+from nbos_kernel.objects.digests import Shown, attributes, hash_of
 from nbos_kernel.objects.kind import Found, Kind, Sharing, Type
 from nbos_kernel.objects.rebuild import bare
+from nbos_kernel.objects.survey import MANY
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -204,6 +205,36 @@ class CustomOffset(Shown):
 # The parts of a frame.
 
 
+class Constant(Kind):
+    """Even a deep copy of a frame has the same objects of these classes. They cannot change, so they must not join the two."""
+
+    types: tuple[Type, ...] = ("pandas._libs.internals.BlockPlacement", type(pandas.NA), type(pandas.NaT), pandas.offsets.BaseOffset)
+
+    def sharing(self, cls: type) -> Sharing:
+        return Sharing.NOTHING if _is_of_pandas(cls) else Sharing.OBJECT
+
+
+class DType(Kind):
+    types = tuple(it for it in vars(pandas).values() if isinstance(it, type) and issubclass(it, pandas.api.extensions.ExtensionDtype))
+    is_value = exact = True
+
+    def sharing(self, cls: type) -> Sharing:
+        return Sharing.PARTS if _is_of_pandas(cls) else Sharing.OBJECT
+
+    def children(self, dtype: Any) -> Iterable[Any]:
+        """Many categories do join their frames, or each would have a copy of them."""
+        if not _is_of_pandas(type(dtype)):
+            return gc.get_referents(dtype)
+        if type(dtype) is not pandas.CategoricalDtype or dtype.categories is None:
+            return [getattr(dtype, it, None) for it in ("tz", "fill_value")]
+        if len(dtype.categories) >= MANY:
+            return (vars(dtype),)
+        return dtype.categories if dtype.categories.dtype == object else ()
+
+    def digest(self, dtype: Any) -> Found:
+        return f"{type(dtype).__name__} {dtype}", attributes(dtype, frozenset({"_cache"}))
+
+
 class Block(Kind):
     types = ("pandas._libs.internals.Block",)
 
@@ -234,6 +265,10 @@ class Flags(Kind):
     def reduce(self, pickler: StatePickler, flags: Any) -> Any:
         frame = flags._obj()
         return (flags_of, (frame,)) if frame is not None and frame.flags is flags else pickler.ordinary(flags)
+
+
+def _is_of_pandas(cls: type) -> bool:
+    return cls.__module__.partition(".")[0] == "pandas"
 
 
 def _is_known(values: Any) -> bool:
