@@ -72,6 +72,7 @@ CASES = {
     "long list from inside": ("styles = g.ax.styles", "styles[3] = []", "styles is g.ax.styles, styles[:5]"),
     "records inside": ("rows = [[n] for n in range(9000)]", "g.ax.rows = rows[::2]", "rows[2].append(1)", "g.ax.rows[1] is rows[2]"),
     "objects inside": ("a = np.array([{} for _ in range(9000)])", "g.ax.a = a[5:]", "a[5][1] = 2", "g.ax.a[0], g.ax.a.base is a"),
+    "named map": ("import matplotlib.cm as cm; im = g.ax.imshow([[1]], cm.Reds)", "m = im.cmap", "m.set_gamma(3)", "im.cmap is m, m(0.4)"),
     "let go": ("import gc, weakref; w = weakref.ref(g.figure)", "g = _3; gc.collect(); print(w())", "0"),
 }
 QUICK = ("through the frame", "large array")

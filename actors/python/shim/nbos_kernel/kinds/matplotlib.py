@@ -17,7 +17,8 @@ import matplotlib
 
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.digests import attributes, hash_of
-from nbos_kernel.objects.kind import Call, Child, Found, Kind, Type, full_name, known
+from nbos_kernel.objects.kind import Call, Child, Found, Kind, Sharing, Type, full_name, known
+from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.objects.rebuild import Context, bare
 from nbos_kernel.stored import stored
 
@@ -63,7 +64,7 @@ class Part(Kind):
 class Styled(Part):
     """The copies of these parts share matplotlib's parameters and colour tables again, as the originals do."""
 
-    types = ("matplotlib.ticker.ScalarFormatter", "matplotlib.colors.Colormap", "matplotlib.font_manager.FontProperties")
+    types: tuple[Type, ...] = ("matplotlib.ticker.ScalarFormatter", "matplotlib.font_manager.FontProperties")
 
     def reduce(self, pickler: StatePickler, part: Any) -> Any:
         reduced = pickler.ordinary(part)
@@ -75,6 +76,27 @@ class Styled(Part):
 
     def state(self, part: Any, digest: Any) -> Any:
         return vars(part) if type(part).__module__[:11] == "matplotlib." else None
+
+
+class ColourMap(Styled):
+    """A plot uses the very map that a library's module offers, such as ``plt.cm.Blues``, and so does its copy."""
+
+    types = ("matplotlib.colors.Colormap",)
+
+    def sharing(self, cls: type) -> Sharing:
+        return Sharing.PARTS if cls.__module__ == "matplotlib.colors" else Sharing.OBJECT
+
+    def walk(self, walker: Walker, part: Any) -> None:
+        if id(part) not in _homes(weakref.ref(walker)):
+            walker.meet(part)
+            super().walk(walker, part)
+
+    def reduce(self, pickler: StatePickler, part: Any) -> Any:
+        home = _homes(weakref.ref(pickler)).get(id(part))
+        return super().reduce(pickler, part) if home is None else (map_or, (home, part.copy()))
+
+    def state(self, part: Any, digest: Any) -> Any:
+        """Only the reduce value shows that a variable has come to name it."""
 
 
 class Renderer(Kind):
@@ -223,6 +245,7 @@ def _constants(_walk: object) -> dict[int, Any]:
         found += getattr(getattr(home, name, home), "__dict__", {}).values()
     found += getattr(sys.modules.get("matplotlib.units"), "registry", {}).values()
     found = [it for it in found if type(it).__module__ != "__main__"]
+    found += [shape for it in found if type(it) is weakref.WeakValueDictionary for shape in it.values()]
     found += _tables().values()
     found += [array for it in found if type(it).__name__ == "Path" for array in vars(it).values()]
     return {id(it): it for it in found}
@@ -233,6 +256,15 @@ def _tables() -> dict[tuple[str, str], Any]:
     holders = [("", matplotlib.rcParams), *((name, vars(it)) for name, it in matplotlib.colormaps._cmaps.items())]
     named = set(map(id, Context.namespace.values()))
     return {(name, key): it for name, of in holders for key, it in dict.items(of) if type(it) not in ATOMS and id(it) not in named}
+
+
+@functools.lru_cache(maxsize=1)
+def _homes(_user: object) -> dict[int, tuple[str, str]]:
+    """Libraries offer their colour maps in a module ``cm``. One that a variable names is the notebook's own data."""
+    homes = [name for name in list(sys.modules) if str(name).endswith(".cm") and library_of(sys.modules[name], frozenset())]
+    named = set(map(id, Context.namespace.values()))
+    found = ((home, *it) for home in homes if not Context.has_older_nodes for it in list(vars(sys.modules[home]).items()))
+    return {id(it): (home, key) for home, key, it in found if type(it).__module__ == "matplotlib.colors" and id(it) not in named}
 
 
 @functools.lru_cache(maxsize=1)
@@ -278,6 +310,16 @@ def table_or(place: tuple[str, str], copy: Any) -> Any:
     name, key = place
     own = dict.get(getattr(matplotlib.colormaps._cmaps.get(name), "__dict__", {}) if name else matplotlib.rcParams, key)
     _LOADED[place] = next((it for it in (own, _LOADED.get(place)) if _is_equal(it, copy)), copy)
+    return _LOADED[place]
+
+
+@stored("matplotlib.map_or")
+def map_or(place: tuple[str, str], copy: Any) -> Any:
+    """As `table_or`, for a colour map of a module."""
+    maps: tuple[Any, Any] = getattr(sys.modules.get(place[0]), place[1], None), _LOADED.get(place)
+    # A comparison fills the cached table of both maps, as the original's first use did.
+    alike = (it for it in maps if type(it) is type(copy) and it.name == copy.name and it == copy.copy())
+    _LOADED[place] = next((it for it in alike if vars(it).keys() == vars(copy).keys()), copy)
     return _LOADED[place]
 
 

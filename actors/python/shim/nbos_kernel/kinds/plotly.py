@@ -12,11 +12,21 @@ from typing import TYPE_CHECKING, Any
 from traitlets import HasTraits
 
 from nbos_kernel.kinds import instances, traitlets
-from nbos_kernel.objects.classify import is_a
-from nbos_kernel.objects.kind import Kind
+from nbos_kernel.objects.classify import is_a, is_notebook_class
+from nbos_kernel.objects.digests import Named
+from nbos_kernel.objects.kind import Kind, Sharing
 
 if TYPE_CHECKING:
     from nbos_kernel.graph.pickler import StatePickler
+
+
+class Validator(Named):
+    """All figures have the same validators. If these joined them, each new figure would send all earlier ones again."""
+
+    types = ("_plotly_utils.basevalidators.BaseValidator",)
+
+    def sharing(self, cls: type) -> Sharing:
+        return Sharing.OBJECT if is_notebook_class(cls) else Sharing.NOTHING
 
 
 class Part(Kind):

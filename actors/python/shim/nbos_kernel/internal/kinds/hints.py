@@ -16,6 +16,7 @@ from nbos_kernel.compat import cloudpickle
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.bytecode import code_names
 from nbos_kernel.objects.kind import Call, Found, Kind
+from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -63,7 +64,11 @@ def closure_of(func: FunctionType) -> tuple[CellType, ...] | None:
 def below(func: FunctionType) -> Iterable[Any]:
     """For the walk: its annotations, type parameters and cells."""
     cells = (cell for name, cell in zip(func.__code__.co_freevars, func.__closure__ or ()) if name != _CLASS_SCOPE)
-    return *cells, *class_scope(func).values(), *of_function(func).values(), *getattr(func, "__type_params__", ())
+    own = of_function(func)
+    # All wrappers of a library's method have its very annotations, which would join all objects that wrap it, as Keras' layers do.
+    if "__wrapped__" in func.__dict__ and own.get("__annotations__") == {} and library_of(func):
+        del own["__annotations__"]
+    return *cells, *class_scope(func).values(), *own.values(), *getattr(func, "__type_params__", ())
 
 
 def scope_of(reference: Any) -> dict[str, Any]:
