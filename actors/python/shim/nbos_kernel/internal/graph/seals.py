@@ -106,9 +106,9 @@ class _Describer(StatePickler):
         self._rounds += 1
         if self._rounds > _ROUNDS:
             raise scanner.Refused
-        return list(map(self._describe, hidden))
+        return list(map(self.describe, hidden))
 
-    def _describe(self, obj: Any) -> Any:
+    def describe(self, obj: Any) -> Any:
         cls: Any = type(obj)
         if self.session.codec.check is not None:
             self.session.codec.check()
@@ -143,8 +143,8 @@ class _Describer(StatePickler):
 class _WithoutHooks(_Describer):
     free: Container[int]
 
-    def _describe(self, obj: Any) -> Any:
-        return gc.get_referents(obj) if id(obj) in self.free else super()._describe(obj)
+    def describe(self, obj: Any) -> Any:
+        return gc.get_referents(obj) if id(obj) in self.free else super().describe(obj)
 
     def pinned(self, obj: Any, why: str, kind: PinKind = "object") -> Pin:
         """A hook leaves out such parts as pointers and locks."""
