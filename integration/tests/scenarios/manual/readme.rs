@@ -21,8 +21,8 @@ const CLAIMS: &[(&str, &[Source])] = &[
     ("six recorded days", &[("| nbos |", &["saved", "delay", "reply", "GiB"])]),
     ("an empty cell", &[("| `pass`, quick ACK", BOTH)]),
     ("whole notebooks", &[
-        ("| all | 214 | with pauses |", &["all cells, to plain"]),
-        ("| all | 214 | Run All |", &["all cells, to plain"]),
+        ("| all | 235 | with pauses |", &["all cells, to plain"]),
+        ("| all | 235 | Run All |", &["all cells, to plain"]),
     ]),
     ("shared GPUs", &[
         ("| one host, 2 GPUs |", &["median delay", "p90"]),
