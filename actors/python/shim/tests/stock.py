@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+import tempfile
 import time
 
 from jupyter_client.blocking import BlockingKernelClient
@@ -17,6 +18,9 @@ class StockKernel:
         self.deadline = deadline
         # A kernel of that name in the user's home may belong to another Python.
         self._manager = KernelManager(kernel_name="python3", kernel_spec_manager=KernelSpecManager(kernel_dirs=[]))
+        # The manager lets go of its free TCP ports before the kernel listens, and another test can take them meanwhile.
+        self._sockets = tempfile.TemporaryDirectory(prefix="nbk")
+        self._manager.transport, self._manager.ip = "ipc", os.path.join(self._sockets.name, "k")
         # Not the tests' package: nothing of the shim is to be near.
         values = {**environment(), "IPYTHONDIR": os.path.join(cwd, ".ipython"), **(more_env or {})}
         values.pop("PYTHONPATH")
@@ -39,3 +43,4 @@ class StockKernel:
     def end(self) -> None:
         self._client.stop_channels()
         self._manager.shutdown_kernel(now=True)
+        self._sockets.cleanup()
