@@ -163,6 +163,7 @@ impl<'a> Encoder<'a> {
                 let memory = description.as_ref().ok_or(Stop::Refused)?.memory.content()?;
                 self.described(memory, content.items.clone())
             }
+            Sort::Constant => self.foreign(it, Form::Value),
             Sort::Tuple if layout.is_derived => {
                 self.out().sized(op::BINGET, NEW_TUPLE)?;
                 self.foreign(it.class(), Form::Outside)?;

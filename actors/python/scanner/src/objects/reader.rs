@@ -41,6 +41,8 @@ pub(super) enum Sort {
     Array,
     /// A function of the shim stands in the place of its slots, and gives a [`Description`].
     Described,
+    /// As `Value`, and it keeps its identity. A function of the shim stands in the place of its slots, and gives its size.
+    Constant,
 }
 
 /// A layout fits one register.
@@ -99,7 +101,7 @@ pub(super) struct Reader {
 }
 
 impl Sort {
-    const ALL: [Self; 17] = [
+    const ALL: [Self; 18] = [
         Self::Other,
         Self::Value,
         Self::None,
@@ -117,6 +119,7 @@ impl Sort {
         Self::OrderedDict,
         Self::Array,
         Self::Described,
+        Self::Constant,
     ];
 
     pub(super) fn has_content(self) -> bool {
@@ -125,7 +128,10 @@ impl Sort {
 
     /// Whether a loader needs the content in order to make the object.
     pub(super) fn is_frozen(self) -> bool {
-        matches!(self, Self::Tuple | Self::Frozenset | Self::Array | Self::Described)
+        matches!(
+            self,
+            Self::Tuple | Self::Frozenset | Self::Array | Self::Described | Self::Constant
+        )
     }
 
     /// The signature of a number, a text or a constant, and about its size. It comes from the value, since addresses are used again.
@@ -304,6 +310,14 @@ impl Reader {
             memory: answer.get().tuple_item(0)?.hold(),
             call: answer.get().tuple_item(1)?.hold(),
         }))
+    }
+
+    /// The bytes of a constant. This calls the shim.
+    #[inline(never)]
+    pub(super) fn size(&mut self, it: Object, layout: Layout) -> Result<usize> {
+        let answer = self.call(self.names[layout.names as usize].get().list_item(2)?, it)?;
+        self.steps += DESCRIPTION;
+        answer.get().integer().map(|it| it as usize).ok_or(Stop::Refused)
     }
 
     /// Drops the end of `read`. This may call the shim.

@@ -221,7 +221,7 @@ impl Scan {
         let text = if layout.has_text {
             Sort::Bytes.atom(it.utf8()?.get())
         } else if layout.sort.has_content() {
-            None
+            (layout.sort == Sort::Constant).then(|| (Sort::Value.sign(it.address() as u64), 0))
         } else {
             layout.sort.atom(it)
         };
@@ -449,6 +449,9 @@ impl Scan {
             let memory = description.memory.content()?;
             (signature, weight) = (mix(signature, arrays::sign(memory)), weight + memory.len());
             self.found.items += DESCRIPTION + memory.len() / 32;
+        }
+        if is_new && sort == Sort::Constant {
+            weight += self.reader.size(it, layout)?;
         }
         self.found.items += content.all().len();
         self.reader.done(content.items.start)?;

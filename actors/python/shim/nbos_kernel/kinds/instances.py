@@ -89,9 +89,16 @@ def _attributes(obj: Any) -> Any:
     return _real_attributes(ctypes.py_object(obj), None) if covers_attributes(cls) else object.__getattribute__(obj, "__dict__")
 
 
+@functools.lru_cache(maxsize=4096)
+def _has_dict(cls: type) -> bool:
+    """An exception for each instance with slots would take longer than its pickle."""
+    return any("__dict__" in vars(base) for base in cls.__mro__)
+
+
 def attributes_of(obj: Any) -> dict[str, Any] | None:
+    cls: Any = type(obj)
     try:
-        found = _attributes(obj)
+        found = _attributes(obj) if _has_dict(cls) else None
     except AttributeError:
         return None
     return found if isinstance(found, dict) else None
@@ -101,8 +108,10 @@ def all_attributes(obj: Any) -> dict[str, Any]:
     """The content of its ``__dict__`` and of the slots that are set."""
     found = {name: value for name, value in (attributes_of(obj) or {}).items() if type(name) is str}
     for name, slot in slots_of(obj).items():
-        with suppress(AttributeError):
+        try:
             found[name] = slot.__get__(obj)
+        except AttributeError:
+            continue
     return found
 
 
@@ -119,8 +128,9 @@ def slots_of_class(cls: type) -> dict[str, Any]:
 
 
 def _holders(obj: Any) -> int:
+    cls: Any = type(obj)
     try:
-        return sys.getrefcount(_attributes(obj))
+        return sys.getrefcount(_attributes(obj)) if _has_dict(cls) else 0
     except AttributeError:
         return 0
 

@@ -53,7 +53,7 @@ class Array(Kind):
                 walker.push(base)  # numpy leaves an array between only if it is of another class: it has attributes
         if lender is not None:
             walker.push(lender)
-        if root.dtype.hasobject and not arrays.is_cut(walker, root):
+        if root.dtype.hasobject and root.dtype.kind != "T" and not arrays.is_cut(walker, root):
             walker.elements(arrays.elements_of(root))
         if array.dtype.metadata:
             walker.push(array.dtype)
@@ -401,12 +401,12 @@ def _mapped(pickler: StatePickler, array: Any, mapping: Any) -> Any:
 
 def _cut(array: Any, root: Any) -> bool:
     """Whether to send a lone view without its root."""
+    if type(array) is not numpy.ndarray or array.dtype.hasobject or root.nbytes <= _WORTH_CUTTING:
+        return False
+    if array.flags.forc:
+        return bool(root.nbytes - array.nbytes > _WORTH_CUTTING)
     low, high = _bounds(array)
-    return (
-        type(array) is numpy.ndarray
-        and not array.dtype.hasobject
-        and (root.nbytes - (high - low) > _WORTH_CUTTING and not _overlaps_itself(array))
-    )
+    return root.nbytes - (high - low) > _WORTH_CUTTING and not _overlaps_itself(array)
 
 
 def _bounds(array: Any) -> tuple[int, int]:

@@ -43,12 +43,12 @@ OWNS_NATIVE = "it owns something in compiled code, which only this process has"
 HOOKS = ("__reduce_ex__", "__reduce__", "__getstate__", "__getnewargs__", "__getnewargs_ex__")
 _BARE = (copyreg.__newobj__, copyreg.__newobj_ex__, copyreg._reconstructor, instances.instance)  # type: ignore[attr-defined]
 # Attributes of these names can be computed again, and may be wrong in another process.
-_DERIVED = re.compile(r"cache|memo(?!ry)|hash|(?<![a-z])r?lock|mutex", re.IGNORECASE)
+_is_derived = functools.lru_cache(maxsize=4096)(re.compile(r"cache|memo(?!ry)|hash|(?<![a-z])r?lock|mutex", re.IGNORECASE).search)
 _HANDLE = re.compile(r"handle$|ptr|pointer", re.IGNORECASE)
 # Addresses lie above the first pages of memory; numbers of descriptors and counters lie below.
 _LOWEST_ADDRESS = 1 << 16
 _POINTERS = (ctypes.c_void_p, ctypes.c_char_p, ctypes._Pointer)
-_CONTAINERS = (list, tuple, set, frozenset, dict)
+_CONTAINERS = frozenset({list, tuple, set, frozenset, dict})
 # So many items of a container are looked at.
 _FEW = 64
 _CONSTANTS = frozenset({"LOAD_CONST", "LOAD_SMALL_INT"})
@@ -110,12 +110,12 @@ def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
     if not (missing or native or reduced[1][1:]) and attributes and make in _BARE:
         return reduced
     computed = _computed(type(obj), make)
-    left_out = {name: value for name, value in missing.items() if name not in computed and not _DERIVED.search(name)}
-    left_out = {name: value for name, value in left_out.items() if not is_by_address(value)}
+    left_out = {name: value for name, value in missing.items() if name not in computed and not _is_derived(name)}
+    left_out = {name: value for name, value in left_out.items() if type(value) is not dict or not is_by_address(value)}
     if native and (left_out or any(id(attributes[name]) in given for name in native)):
         return pickler.pin(obj, OWNS_NATIVE)
-    is_made_again = native or not attributes or any(type(missing[name]) not in ATOMS for name in missing.keys() - left_out.keys())
-    if DISKS.carries is not None and is_made_again:
+    made_again = map(missing.get, missing.keys() - left_out.keys())
+    if DISKS.carries is not None and (native or not attributes or not ATOMS.issuperset(map(type, made_again))):
         why = next(filter(None, map(DISKS.why_it_stays, given.values())), None)
         if why is not None:
             return pickler.pin(obj, why)
@@ -126,9 +126,9 @@ def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
     is_constructed = constructors.is_constructed(cls, make) and bool(missing or (attributes and reduced[1][1:]))
     if rebuild.Context.has_older_nodes or not (is_constructed or (left_out and make not in (*_BARE, cls) and not is_notebook_class(cls))):
         return whole if left_out else reduced
-    derived, spare = set(filter(_DERIVED.search, missing)), None
+    derived, spare = set(filter(_is_derived, missing)), None
     if not (native or items or pairs or fill or (state is not None and defines(cls, "__setstate__") and not is_constructed)):
-        spare = constructors.spare_of(cls, attributes, {*given, *map(id, left_out.values())}, derived)
+        spare = constructors.spare_of(pickler, cls, attributes, {*given, *map(id, left_out.values())}, derived)
     return constructors.reduce(pickler, obj, whole, spare, derived)
 
 
@@ -157,9 +157,10 @@ def _is_native(name: str, value: Any, hooks: Hooks) -> bool:
     """Whether the attribute is a pointer or, in an object with a ``__del__``, anything else that cannot leave this process."""
     if type(value) in ATOMS:
         return hooks.frees and type(value) is int and value >= _LOWEST_ADDRESS and _HANDLE.search(name) is not None
-    if type(value) in _CONTAINERS and (len(value) > _FEW or ATOMS.issuperset(map(type, value.values() if type(value) is dict else value))):
-        return False
-    return any(is_pointer(it) or hooks.frees and not hooks.pickles and _stays(it) for it in contents(value, 1) if type(it) not in ATOMS)
+    items = (value,) if type(value) not in _CONTAINERS else () if len(value) > _FEW else value.values() if type(value) is dict else value
+    if hooks.frees and not hooks.pickles:
+        return any(is_pointer(it) or _stays(it) for it in list(items) if type(it) not in ATOMS)
+    return any(map(_points, set(map(type, items)))) and any(map(is_pointer, list(items)))
 
 
 def has_pointer(attributes: dict[str, Any]) -> bool:
@@ -174,8 +175,13 @@ def is_by_address(table: Any) -> bool:
 
 
 def is_pointer(value: Any) -> bool:
-    cls = type(value)
-    return bool(value) if is_a(value, *_POINTERS) else cls.__name__ == "PyCapsule" or cls.__module__ == "_cffi_backend"
+    cls: Any = type(value)
+    return _points(cls) and (not issubclass(cls, _POINTERS) or bool(value))
+
+
+@functools.lru_cache(maxsize=4096)
+def _points(cls: type) -> bool:
+    return issubclass(cls, _POINTERS) or cls.__name__ == "PyCapsule" or cls.__module__ == "_cffi_backend"
 
 
 def _stays(value: Any) -> bool:

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+import numpy
 import shapely
 
-from nbos_kernel.internal.objects.layouts import DESCRIBERS
-from nbos_kernel.objects.kind import Kind
+from nbos_kernel.internal.objects.layouts import CONSTANTS, Constant
+from nbos_kernel.objects.kind import Call, Kind
 from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.stored import stored
-from nbos_kernel.wire.streams import BUFFER_MIN
 
 if TYPE_CHECKING:
     from nbos_kernel.graph.pickler import StatePickler
@@ -24,15 +25,26 @@ class Geometry(Kind):
         return (geometry, (*reduced[:2], *more)) if any(more) and not Context.has_older_nodes else reduced
 
 
-def describe(shape: Any) -> tuple[Any, ...]:
+def _size(shape: Any) -> int:
+    return 16 if type(shape) is shapely.Point else 16 * int(shapely.get_num_coordinates(shape))
+
+
+def _column(items: list[Any]) -> Call:
     """A frame may have a geometry in each row."""
-    if shapely.get_precision(shape) or shapely.is_prepared(shape):
-        return ()
-    make, (content,) = shape.__reduce__()
-    return (content, (make,)) if len(content) < BUFFER_MIN else ()
+    shapes, make = numpy.fromiter(items, object), items[0].__reduce__()[0]
+    contents, grids, flags = shapely.to_wkb(shapes, include_srid=True).tolist(), shapely.get_precision(shapes), shapely.is_prepared(shapes)
+    if make is shapely.from_wkb and not grids.any() and not flags.any():
+        return Call(make, contents)
+    return Call(map, geometry, [make] * len(items), Call(zip, contents), grids.tolist(), flags.tolist())
 
 
-DESCRIBERS.update((it, describe) for it in vars(shapely).values() if isinstance(it, type) and it.__module__.startswith("shapely.geometry."))
+def _flags(items: list[Any]) -> Callable[[], bytes]:
+    shapes = numpy.fromiter(items, object)
+    return lambda: shapely.is_prepared(shapes).tobytes()
+
+
+_CLASSES = [it for it in vars(shapely).values() if isinstance(it, type) and it.__module__.startswith("shapely.geometry.")]
+CONSTANTS.update(dict.fromkeys(_CLASSES, Constant(_size, _column, _flags)))
 
 
 @stored("shapely.geometry")

@@ -14,7 +14,7 @@ from collections.abc import Container
 from typing import Any
 
 from nbos_kernel.graph.codec import SKELETON_LENGTH
-from nbos_kernel.graph.groups import Group, in_order, key_of
+from nbos_kernel.graph.groups import Group, in_order, is_class, key_of
 from nbos_kernel.graph.session import Session
 from nbos_kernel.internal.graph import seals
 from nbos_kernel.internal.kinds import parts
@@ -25,7 +25,7 @@ from nbos_kernel.wire.delta import Packed, append
 
 def prepare(group: Group, memo: Any, packed: Packed) -> None:
     """The group is about to be sent as `packed`."""
-    if seals.is_worth(group) and not (group.pins or group.facts.identities or group.routes):
+    if seals.is_worth(group) and not (group.pins or group.facts.identities or group.routes or any(map(is_class, group.members))):
         memo = memo.copy()
         group.packed, group.numbers = packed, {token: memo[token][0] for token in group.facts.tokens if token in memo}
 

@@ -43,7 +43,9 @@ _OF_FUNCTION = operator.attrgetter(*"__name__ __qualname__ __module__ __doc__ __
 
 def is_worth(group: Group) -> bool:
     facts = group.facts
-    if not scanner.IS_LOADED or any(map(is_class, group.members)) or any(pin.kind != "autograd" for pin in group.pins):
+    if not scanner.IS_LOADED or any(pin.kind != "autograd" for pin in group.pins):
+        return False
+    if facts.identities and any(map(is_class, group.members)):
         return False
     spared = _PER_OBJECT * len(facts.tokens) + _PER_TWIN * TWINS.count(facts.addresses) + segments_cost(facts)
     return spared >= _WORTH + scan_cost(facts) + _PER_VALUE * sum(map(len, _values(group)))
@@ -52,6 +54,10 @@ def is_worth(group: Group) -> bool:
 def _values(group: Group) -> list[list[Any]]:
     """The group keeps the values of its heap alive, so their addresses stand for them."""
     return [it.values for it in group.units if isinstance(it, Unit)]
+
+
+def _is_current(group: Group) -> bool:
+    return all(it.is_current() for it in group.units if isinstance(it, Unit))
 
 
 def is_of_module(group: Group) -> bool:
@@ -64,6 +70,8 @@ def is_of_module(group: Group) -> bool:
 
 def of(session: Session, group: Group, nans: frozenset[int], inside: Iterable[int] = (), outside: Iterable[int] = ()) -> int | None:
     """None if the scanner cannot tell, or unless the group has objects at all addresses `inside` and at none `outside`."""
+    if not _is_current(group):
+        return None
     named = chain(nans, map(id, chain.from_iterable(_values(group))), *(it.entries for it in group.islands))
     return _sign(_Describer(session, group.facts), lambda: session.values(group), named, [*inside], [*outside])
 
@@ -75,6 +83,8 @@ def of_island(session: Session, island: Island, nans: frozenset[int]) -> int | N
 
 def without_hooks(session: Session, group: Group, free: Container[int]) -> int | None:
     """The objects at these addresses count only by what they refer to, and not by their state in compiled code."""
+    if not _is_current(group):
+        return None
     describer = _WithoutHooks(session, group.facts)
     describer.free = free
     return _sign(describer, lambda: session.values(group), map(id, chain.from_iterable(_values(group))), [], [])

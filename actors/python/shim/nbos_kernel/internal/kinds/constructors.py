@@ -41,15 +41,17 @@ def is_constructed(cls: Any, make: Any) -> bool:
     return make in (cls, copyreg.__newobj__, copyreg.__newobj_ex__) and type(cls.__new__) is not type(object.__new__)  # type: ignore[attr-defined]
 
 
-def spare_of(cls: Any, attributes: Attributes, sent: Container[int], derived: Container[str]) -> Attributes | None:
+def spare_of(pickler: StatePickler, cls: Any, attributes: Attributes, sent: Container[int], derived: Container[str]) -> Attributes | None:
     """All attributes of a copy that needs no constructor. None if only the constructor can make one of them."""
     if not layouts.is_only_attributes(cls):
         return None
-    spare = {}
+    if (_defaults, cls) not in pickler.made:
+        pickler.made[_defaults, cls] = _defaults(cls)
+    spare, defaults = {}, pickler.made[_defaults, cls]
     for name, value in attributes.items():
         if name in derived and name in _initial(cls):
             value = _initial(cls)[name]
-        elif type(value) not in ATOMS and (shared := _name_in_class(cls, value)) is not None:
+        elif shared := id(value) in defaults and next((it for it in defaults[id(value)] if getattr(cls, it) is value), None):
             value = Call(getattr, cls, shared)
         elif name in derived or not _is_light(value, _family(cls), sent, _LEVELS):
             return None
@@ -100,11 +102,12 @@ def _initial(cls: Any) -> Attributes:
     return found
 
 
-def _name_in_class(cls: Any, value: Any) -> str | None:
-    """Libraries tell a shared default by its identity, and copy it before they change it."""
-    if not is_a(value, dict, list, set):
-        return None
-    return next((name for base in cls.__mro__ for name, it in vars(base).items() if it is value and getattr(cls, name) is it), None)
+def _defaults(cls: Any) -> dict[int, list[str]]:
+    """The names of the class's containers. Libraries tell a shared default by its identity, and copy it before they change it."""
+    found: dict[int, list[str]] = {}
+    for name, it in [pair for base in cls.__mro__ for pair in vars(base).items() if issubclass(type(pair[1]), (dict, list, set))]:
+        found.setdefault(id(it), []).append(name)
+    return found
 
 
 def _is_light(value: Any, family: type, sent: Container[int], levels: int) -> bool:
@@ -112,13 +115,18 @@ def _is_light(value: Any, family: type, sent: Container[int], levels: int) -> bo
         return True
     if not levels or not is_a(value, dict, list, tuple, set, frozenset):
         return False
-    others = [it for it in ((*value, *dict.values(value)) if is_a(value, dict) else value) if not is_a(it, family)]
+    items = (*value, *dict.values(value)) if is_a(value, dict) else tuple(value)
+    if ATOMS.issuperset(map(type, items)):
+        return len(items) <= _ITEMS
+    others = [it for it in items if not issubclass(type(it), family)]
     return len(others) <= _ITEMS and all(_is_light(it, family, sent, levels - 1) for it in others if type(it) not in ATOMS)
 
 
 def _is_early(value: Any, given: set[int]) -> bool:
     """Whether the value can be loaded before the object, because it cannot lead back there."""
-    return type(value) in ATOMS or id(value) in given or (type(value) is tuple and all(_is_early(it, given) for it in value))
+    if type(value) in ATOMS or id(value) in given:
+        return True
+    return type(value) is tuple and (given.issuperset(map(id, value)) or all(_is_early(it, given) for it in value))
 
 
 def _held(cls: Any, make: Any) -> set[int]:

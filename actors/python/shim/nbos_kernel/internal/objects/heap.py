@@ -22,7 +22,7 @@ from typing import Any, NamedTuple
 from nbos_kernel.compat import stdlib, tables
 from nbos_kernel.internal.objects import layouts, loading, scanner
 from nbos_kernel.internal.objects.scanner import Refused
-from nbos_kernel.internal.objects.values import section_of
+from nbos_kernel.internal.objects.values import flags_of, section_of
 from nbos_kernel.internal.wire import pages
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.kind import Call, known
@@ -55,6 +55,11 @@ class Unit:
     # The signature has the identities of both. Values cannot change, and are kept so that no other value gets their identity.
     outside: list[int]
     values: list[Any]
+    # The signature lacks the flags of constants. Each function that reads some stands with its first answer.
+    flags: list[tuple[Callable[[], bytes], bytes]]
+
+    def is_current(self) -> bool:
+        return all(read() == old for read, old in self.flags)
 
 
 @dataclass(eq=False)
@@ -174,16 +179,19 @@ class Scan:
         unit = _UNITS.get(signature)
         if unit is None or not self._is_sent(signature):
             data, outside, values = self._call(command, index)
+            # The flags are read first, so that a thread's change cannot lie between them and the content.
+            flags = [(read, read()) for read in flags_of(values)]
             if values:
                 data += section_of(values, self._singletons)
-            unit = _UNITS[signature] = Unit(data if len(data) < _INLINE else self._store.chunks.put(data), list(map(id, outside)), values)
+            content = data if len(data) < _INLINE else self._store.chunks.put(data)
+            unit = _UNITS[signature] = Unit(content, list(map(id, outside)), values, flags)
         return unit
 
     def _is_sent(self, signature: int) -> bool:
         unit = _UNITS.get(signature)
         if unit is not None:
             self._units.append(unit)
-        return unit is not None and (isinstance(unit.content, bytes) or self._store.has(unit.content))
+        return unit is not None and unit.is_current() and (isinstance(unit.content, bytes) or self._store.has(unit.content))
 
     def _call(self, command: bytes, *arguments: Any) -> Any:
         """A scan that has failed is incomplete, so it fails for all that follows."""

@@ -22,7 +22,7 @@ from nbos_kernel.objects.survey import is_value
 
 # As in `reader.rs`.
 Sort = enum.IntEnum(
-    "Sort", "OTHER VALUE NONE BOOL INT FLOAT STR BYTES INSTANCE LIST DICT SET TUPLE FROZENSET ORDERED ARRAY DESCRIBED", start=0
+    "Sort", "OTHER VALUE NONE BOOL INT FLOAT STR BYTES INSTANCE LIST DICT SET TUPLE FROZENSET ORDERED ARRAY DESCRIBED CONSTANT", start=0
 )
 
 _BUILTINS = (type(None), bool, int, float, str, bytes, object, list, dict, set, tuple, frozenset, collections.OrderedDict)
@@ -38,6 +38,20 @@ _MANAGED_DICT, _HAVE_GC = 1 << 4, 1 << 14
 DESCRIBERS: dict[type, Callable[[Any], tuple[Any, ...]]] = {}
 # These functions keep here what they have found out about an object that many others share, by its address.
 IN_THIS_SCAN: dict[int, Any] = {}
+
+
+class Constant(NamedTuple):
+    """The instances of such a class of compiled code cannot change. They are nodes that count by their addresses."""
+
+    # This gives about the bytes of one instance.
+    size: Callable[[Any], int]
+    # This takes instances of one class, and gives an object that loads as their copies.
+    column: Callable[[list[Any]], Any]
+    # This takes the same, and gives a function that reads the flags which they can still get.
+    flags: Callable[[list[Any]], Callable[[], bytes]]
+
+
+CONSTANTS: dict[type, Constant] = {}
 
 
 class WithoutHooks(Kind):
@@ -103,6 +117,8 @@ def to_copy(cls: Any) -> Layout:
         return Layout(Sort.ARRAY, True, slots=("base", "dtype"))
     if cls in DESCRIBERS:
         return Layout(Sort.DESCRIBED, slots=(DESCRIBERS[cls],))
+    if cls in CONSTANTS:
+        return Layout(Sort.CONSTANT, slots=(CONSTANTS[cls].size,))
     if issubclass(cls, (set, frozenset)) and not sets.IS_KNOWN:
         return _OTHER
     layout = _in_memory(cls)
@@ -133,14 +149,18 @@ def to_copy(cls: Any) -> Layout:
 
 
 def to_copy_beside_threads(cls: Any) -> Layout:
-    return _OTHER if (layout := to_copy(cls)).sort is Sort.DESCRIBED else layout
+    """A function in Python would let the threads run."""
+    layout = to_copy(cls)
+    if layout.sort is Sort.CONSTANT:
+        return layout._replace(slots=(object.__sizeof__,))
+    return _OTHER if layout.sort is Sort.DESCRIBED else layout
 
 
 @functools.lru_cache(maxsize=4096)
 def likely_sort(cls: type) -> Sort:
     """For the walk, as `to_copy` said once. Classes and arrays are no entries, but may lie among plain objects."""
     return (
-        Sort.VALUE if issubclass(cls, type) or (sort := to_copy(cls).sort) is Sort.ARRAY else Sort.OTHER if sort is Sort.DESCRIBED else sort
+        Sort.VALUE if issubclass(cls, type) or (sort := to_copy(cls).sort) is Sort.ARRAY else Sort.OTHER if sort >= Sort.DESCRIBED else sort
     )
 
 

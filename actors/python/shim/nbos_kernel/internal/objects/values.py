@@ -6,10 +6,12 @@ import datetime
 import io
 import pickle
 import sys
+from collections.abc import Callable
 from types import FunctionType
 from typing import Any
 
 from nbos_kernel.internal.objects import loading
+from nbos_kernel.internal.objects.layouts import CONSTANTS
 from nbos_kernel.internal.objects.scanner import Refused
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import is_a, is_notebook_class
@@ -55,11 +57,16 @@ def section_of(values: list[Any], singletons: Singletons) -> bytes:
     return loading.SECTION.pack(loading.VALUES, file.tell()) + file.getvalue()
 
 
+def flags_of(values: list[Any]) -> list[Callable[[], bytes]]:
+    classes = CONSTANTS.keys() & set(map(type, values)) if CONSTANTS else ()
+    return [CONSTANTS[cls].flags([it for it in values if type(it) is cls]) for cls in classes]
+
+
 def _by_classes(values: list[Any]) -> Any:
     """A date or a scalar of numpy takes several microseconds to pickle, so those of one class travel together."""
     numpy: Any = sys.modules.get("numpy")
     classes = dict.fromkeys(map(type, values), 0)
-    scalars = [it for it in classes if it is _DATE or (it.__module__ == "numpy" and numpy.dtype(it).kind in "biufcU")]
+    scalars = [it for it in classes if it is _DATE or it in CONSTANTS or (it.__module__ == "numpy" and numpy.dtype(it).kind in "biufcU")]
     if not scalars:
         return values
     classes.update((it, number) for number, it in enumerate(scalars, 1))
@@ -68,6 +75,8 @@ def _by_classes(values: list[Any]) -> Any:
     for number, cls in enumerate(scalars, 1):
         if cls is _DATE:
             columns[number] = Call(map, cls.fromordinal, list(map(cls.toordinal, columns[number])))
+        elif cls in CONSTANTS:
+            columns[number] = CONSTANTS[cls].column(columns[number])
         elif issubclass(cls, str):
             columns[number] = Call(map, cls, list(map(str.__str__, columns[number])))
         else:
