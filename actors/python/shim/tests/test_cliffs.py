@@ -46,6 +46,21 @@ CASES = {
         "x[3].append(1)",
         "x[40_003], x[-1].args[0] is x[1199]",
     ),
+    "weak references to parents": (
+        "import weakref\nclass N: pass\nx = [N() for _ in range(9000)]\nfor n, it in enumerate(x): it.up = weakref.ref(x[n // 2])",
+        "x[3] = N(); x[4].up = weakref.ref(int); first = x[9].up",
+        "x[6].up(), x[4].up(), x[20].up() is x[10], first is weakref.ref(x[4])",
+    ),
+    "small arrays of objects": (
+        "import numpy as np; x = [np.array(['a', [n], None], object) for n in range(5000)]",
+        "x[3][1].append(1); x[4][0] = x[5]; part = x[6][1:]; part[1] = len(x[3][1])",
+        "x[:7], x[4][0] is x[5], part.base is x[6]",
+    ),
+    "small arrays of records": (
+        "import numpy as np; kind = np.dtype('i2,f8'); x = [np.zeros(3, kind) for n in range(5000)]; x[:2] = x[2]['f1'], x[3][::-1]",
+        "x[0] += 1; x[1]['f0'][0] += 2; row = x[4][1]; row['f0'] += 3",
+        ARRAYS,
+    ),
     "dates": (
         "import datetime as d; x = [[d.date.fromordinal(n + 1), d.datetime(2020, 1, 1, microsecond=n)] for n in range(9000)]\n"
         "x += map(KeyError, range(1200))",

@@ -3,6 +3,7 @@
 import pytest
 from beside import CRASH, MOVE, check_beside_plain, complaints
 from moving import moving
+from test_cliffs import FACTS
 
 pytestmark = pytest.mark.heavy
 
@@ -118,3 +119,37 @@ docs = [Pair(Doc(n=i, more=i)) for i in range(2000)]
     asked = """print(shapes[:6], *(ask(shapes[:6]) for ask in (shapely.get_precision, shapely.is_prepared, shapely.get_srid)))
 print(doc is docs[7].doc, [(it.doc.model_dump(exclude_unset=True), it.doc._seen, it) for it in docs[6:8]])"""
     check_beside_plain([made, changed, MOVE, asked, CRASH, asked])
+
+
+def test_a_frame_of_geometries_keeps_their_precision_and_their_identity():
+    made = """
+import geopandas, shapely
+points = geopandas.GeoSeries.from_xy(range(3000), range(3000), crs=3857).set_precision(1)
+frame = geopandas.GeoDataFrame({'n': range(3000)}, geometry=points)
+few, first = frame[:3].buffer(2).set_precision(0.5).to_frame('geometry'), points[0]
+"""
+    asked = """print(frame.head(), frame.crs, frame.get_precision().sum(), few.get_precision(), frame.has_sindex, few.sjoin(frame).n)
+print(first is frame.geometry[0], shapely.is_prepared(frame.geometry).sum())"""
+    changed = "frame.loc[1, 'geometry'] = shapely.box(0, 0, 1, 1)", "shapely.prepare(frame.geometry[2000]);"
+    check_beside_plain([made, MOVE, asked, *changed, CRASH, asked])
+
+
+def test_a_seal_hides_no_new_geometry_at_an_old_address_and_no_index():
+    made = "import shapely; x = [*shapely.points(range(3000), 0), [bytearray(1) for _ in range(3000)]]"
+    asked = "print(x[:9], shapely.is_prepared(x[:9]))"
+    replaced = "for n in range(9): x[n] = None; x[n] = shapely.Point(n, 5)"
+    check_beside_plain([made, replaced, "shapely.prepare(x[3]);", CRASH, asked, "shapely.destroy_prepared(x[3])", CRASH, asked])
+
+
+def test_thousands_of_graphs_of_pytorch_geometric_are_scanned():
+    def is_scanned(session):
+        nodes, walked = map(int, session.run(FACTS).split())
+        assert nodes > 30 * walked
+
+    made = """
+import torch; from torch_geometric.data import Batch, Data, HeteroData
+x = [Data(x=torch.full((3, 2), n), edge_index=torch.tensor([[0], [2]])) for n in range(1500)]
+x += [HeteroData(a={'x': torch.ones(2)}, a__to__a={'edge_index': torch.tensor([[0], [1]])})]; lone = x[-1].clone()
+"""
+    asked = "print(Batch.from_data_list(x[:3]).x, x[5], x[5].num_edges, x[-1], x[-1]['to'].size(), lone['to'].size())"
+    check_beside_plain([made, is_scanned, MOVE, asked, "x[1].x += 1; x[5].y = 1", CRASH, asked])

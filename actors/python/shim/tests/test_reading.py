@@ -327,3 +327,18 @@ def test_a_call_into_a_module_of_the_user_pickles_none_of_its_code(session: Watc
     assert "unchanged  your modules" in session.run("%nbos why").text
     session.run("shapes.BOXES.append(box)")
     assert session.after_a_crash("print(shapes.BOXES[1] is box)") == "True"
+
+
+def test_a_class_with_many_objects_is_sealed_and_no_change_of_it_is_lost(session: Watched) -> None:
+    session.run("class C:\n  table = [[bytearray(1) for _ in range(50)] for _ in range(50)]\n  def get(self, n=1): return n\nit = C()")
+    session.reads("len(it.table)")
+    session.reads("other = C()")
+    changes = {
+        "it.table[1][1][0] = 2": "C.table[1][1][0]",
+        "C.get.__defaults__ = (2,)": "it.get()",
+        "type(it).more = 2": "C.more",
+        "C.get.__code__ = (lambda self, n: 4 - n).__code__": "it.get(1) - 1",
+    }
+    for change, asked in changes.items():
+        session.run(change)
+        assert session.after_a_crash(f"print({asked})") == "2", change

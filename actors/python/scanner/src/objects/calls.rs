@@ -38,6 +38,7 @@ pub(super) fn serve(request: Object) -> Result<Owned> {
             }
             state.numbers.stamps.now += 1;
             let scan = state.scan.insert(Scan::new(take(&mut state.numbers), reader));
+            scan.trusts_witnesses = index(request.list_item(4)?)? != 0;
             if takes_notes {
                 scan.recall.switch_on();
             }

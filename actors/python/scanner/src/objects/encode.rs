@@ -147,14 +147,13 @@ impl<'a> Encoder<'a> {
 
     fn node(&mut self, it: Object, number: u32, rank: u8) -> Result {
         let (layout, memo) = (self.scan.reader.layout(it)?, NODES + number);
+        let layout = self.scan.reader.refine(it, layout);
         let description = match layout.sort {
-            Sort::Described => Some(self.scan.reader.description(it, layout)?.ok_or(Stop::Refused)?),
+            Sort::Described => Some(self.scan.description(it, layout)?.ok_or(Stop::Refused)?),
             _ => None,
         };
         let mut content;
-        (content, self.signature) =
-            self.scan
-                .read(description.as_ref().map_or(it, |it| it.call.get()), layout, number)?;
+        (content, self.signature) = self.scan.read(it, layout, number, description.as_ref())?;
         let has_order = matches!(layout.sort, Sort::Set | Sort::Frozenset) && content.items.len() > 1;
         self.stage = rank.into();
         match layout.sort {

@@ -3,12 +3,12 @@
 //! Objects count by the order in which they are met, not by their addresses. So the shim can answer for an object of compiled code with
 //! new objects that describe it.
 
-use super::Result;
 use super::memory::{Addresses, Map, Push, mix};
 use super::numbers::Numbers;
 use super::reader::{Reader, Sort};
 use super::scan::SOON;
 use super::sys::{Object, Owned, prefetch};
+use super::{Result, Stop};
 
 /// A dictionary has the address of its table so many bytes after its own.
 const TABLE_AT: usize = 32;
@@ -72,6 +72,10 @@ impl<'a> Fingerprint<'a> {
         self.reader.items(it, layout.sort)?;
         let content = self.reader.content(it, layout, 0)?;
         self.signature = mix(self.signature, content.sign(it.class()));
+        if layout.sort == Sort::Array {
+            let array = self.reader.array(it, layout).ok_or(Stop::Refused)?;
+            self.signature = mix(self.signature, array.sign(array.content()));
+        }
         let mut rest = content.all();
         loop {
             let count;
@@ -84,7 +88,11 @@ impl<'a> Fingerprint<'a> {
     }
 
     fn item(&mut self, it: Object) -> Result<u64> {
-        let (sort, address) = (self.reader.layout(it)?.sort, it.address());
+        let (layout, address) = (self.reader.layout(it)?, it.address());
+        let sort = match self.reader.refine(it, layout).sort {
+            Sort::Described => Sort::Other,
+            sort => sort,
+        };
         match sort.atom(it) {
             Some(_) if sort == Sort::Float && it.float().is_nan() && self.reader.is_named(it) => {}
             Some((signature, _)) => return Ok(signature),
@@ -105,6 +113,10 @@ impl<'a> Fingerprint<'a> {
         self.met.try_push(it.hold())?;
         if !sort.has_content() {
             self.hidden.try_push((address, place))?;
+            if let Some((signature, lender)) = self.numbers.witnesses(it)?.map(|it| it.sign()) {
+                let lender = lender.map(Object::hold);
+                return Ok(mix(signature, lender.map_or(Ok(0), |it| self.item(it.get()))?));
+            }
             self.unread.append(it)?;
             return Ok(Sort::Other.sign(it.class().address() as u64));
         }

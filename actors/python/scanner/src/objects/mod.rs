@@ -18,6 +18,7 @@ mod recall;
 mod scan;
 mod stamps;
 mod sys;
+mod witnesses;
 
 type Result<T = ()> = std::result::Result<T, Stop>;
 

@@ -6,6 +6,8 @@
 use super::memory::{Addresses, Map, Push};
 use super::notes::Notes;
 use super::stamps::Stamps;
+use super::sys::Object;
+use super::witnesses::Witnesses;
 use super::{Result, Stop};
 
 /// A block has so many numbers. Stored state depends on it.
@@ -39,6 +41,7 @@ struct Block {
     /// The scan that has opened it. An older note means another block by the same numbers.
     opened: u32,
     notes: Notes,
+    witnesses: Vec<Option<Witnesses>>,
 }
 
 /// The block of a number, and its place there.
@@ -99,6 +102,7 @@ impl Numbers {
         let address = std::mem::take(&mut self.blocks[block].addresses[place]);
         if address != 0 {
             self.blocks[block].notes.remove(place);
+            self.blocks[block].witnesses.get_mut(place).map(Option::take);
             self.by_address.remove(address, number);
         }
     }
@@ -153,6 +157,23 @@ impl Numbers {
 
     pub(super) fn notes_mut(&mut self, block: usize) -> &mut Notes {
         &mut self.blocks[block].notes
+    }
+
+    /// The witnesses of the object's last description, if they still hold.
+    pub(super) fn witnesses(&self, it: Object) -> Result<Option<&Witnesses>> {
+        let at = self.near(it.address()).map(split);
+        match at.and_then(|(block, place)| self.blocks[block].witnesses.get(place)?.as_ref()) {
+            Some(found) if found.hold_for(it)? => Ok(Some(found)),
+            _ => Ok(None),
+        }
+    }
+
+    pub(super) fn keep_witnesses(&mut self, number: u32, witnesses: Witnesses) -> Result {
+        let (block, place) = split(number);
+        let all = &mut self.blocks[block].witnesses;
+        (all.len()..=place).try_for_each(|_| all.try_push(None))?;
+        all[place] = Some(witnesses);
+        Ok(())
     }
 
     pub(super) fn drop_notes(&mut self) {

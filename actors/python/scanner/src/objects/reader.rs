@@ -6,6 +6,7 @@ use super::arrays::Array;
 use super::atoms::Atoms;
 use super::memory::{Map, Push, mix};
 use super::sys::{Object, Owned, next_thread, prefetch};
+use super::witnesses::Witnesses;
 use super::{Result, Stop};
 
 /// The shim may end a scan after so many items, which take about a millisecond.
@@ -39,9 +40,9 @@ pub(super) enum Sort {
     OrderedDict,
     /// Its slots are `base` and `dtype`.
     Array,
-    /// A function of the shim stands in the place of its slots, and gives a [`Description`].
+    /// The class's function in the shim gives a [`Description`]. It does so for some arrays too.
     Described,
-    /// As `Value`, and it keeps its identity. A function of the shim stands in the place of its slots, and gives its size.
+    /// As `Value`, and it keeps its identity. The class's function in the shim gives its size.
     Constant,
 }
 
@@ -69,6 +70,10 @@ pub(super) struct Description {
     pub memory: Owned,
     /// A tuple of the function that makes the object, and of its arguments after the memory.
     pub call: Owned,
+    /// The first argument after the memory, which a lasting call must not keep alive.
+    pub lender: Option<Owned>,
+    /// These come with a new description.
+    pub witnesses: Option<Witnesses>,
 }
 
 /// The places of an object's content in [`Reader::read`]. Keys or names take turns with their values.
@@ -87,6 +92,8 @@ pub(super) struct Reader {
     pub last_thread: Option<u64>,
     held: Vec<Owned>,
     names: Vec<Owned>,
+    /// The function of each class, in the order of `names`.
+    functions: Vec<Option<Owned>>,
     /// So many of `read` are held.
     safe: usize,
     describe: Owned,
@@ -178,6 +185,7 @@ impl Reader {
             last_thread: None,
             held: Vec::new(),
             names: Vec::new(),
+            functions: Vec::new(),
             safe: 0,
             describe: rules.list_item(0)?.hold(),
             check: rules.list_item(1)?.hold(),
@@ -221,7 +229,7 @@ impl Reader {
             Sort::List => self.extend(it, 0..it.list_len(), |it, at| {
                 it.list_item(at).inspect(|item| prefetch(item.address()))
             }),
-            Sort::Tuple | Sort::Described => self.extend(it, 0..it.tuple_len(), Object::tuple_item),
+            Sort::Tuple => self.extend(it, 0..it.tuple_len(), Object::tuple_item),
             Sort::Dict => self.pairs(it),
             Sort::Set | Sort::Frozenset => it.referents(&mut self.read),
             // The collector is shown the keys in their true order.
@@ -300,24 +308,47 @@ impl Reader {
     /// None for an object that only the shim can copy, which counts as named from then on. This calls the shim.
     #[inline(never)]
     pub(super) fn description(&mut self, it: Object, layout: Layout) -> Result<Option<Description>> {
-        let answer = self.call(self.names[layout.names as usize].get().list_item(2)?, it)?;
-        if answer.get().tuple_len() == 0 {
+        let Some(answer) = self.ask(it, layout)?.filter(|it| it.get().tuple_len() > 0) else {
             self.held.try_push(it.hold())?;
             return self.named.try_push((it.address(), ())).map(|()| None);
+        };
+        if answer.get().tuple_len() > 2 {
+            let witnesses = Witnesses::new(it, answer.get())?;
+            let mut description = witnesses.description()?;
+            description.witnesses = Some(witnesses);
+            return Ok(Some(description));
         }
-        self.steps += DESCRIPTION;
         Ok(Some(Description {
             memory: answer.get().tuple_item(0)?.hold(),
             call: answer.get().tuple_item(1)?.hold(),
+            lender: None,
+            witnesses: None,
         }))
     }
 
     /// The bytes of a constant. This calls the shim.
     #[inline(never)]
     pub(super) fn size(&mut self, it: Object, layout: Layout) -> Result<usize> {
-        let answer = self.call(self.names[layout.names as usize].get().list_item(2)?, it)?;
+        Ok(self.ask(it, layout)?.and_then(|it| it.get().integer()).unwrap_or(0) as usize)
+    }
+
+    fn ask(&mut self, it: Object, layout: Layout) -> Result<Option<Owned>> {
         self.steps += DESCRIPTION;
-        answer.get().integer().map(|it| it as usize).ok_or(Stop::Refused)
+        let function = self.functions[layout.names as usize].as_ref().map(Owned::get);
+        function.map(|function| self.call(function, it)).transpose()
+    }
+
+    /// The layout of this very object.
+    #[inline(always)]
+    pub(super) fn refine(&self, it: Object, layout: Layout) -> Layout {
+        if layout.sort != Sort::Array || self.array(it, layout).is_some() {
+            return layout;
+        }
+        Layout {
+            sort: Sort::Described,
+            is_derived: false,
+            ..layout
+        }
     }
 
     /// Drops the end of `read`. This may call the shim.
@@ -426,6 +457,8 @@ impl Reader {
             };
             self.name(answer.get().tuple_item(6)?)?;
             self.names.try_push(answer.get().tuple_item(5)?.hold())?;
+            let function = (answer.get().tuple_len() > 8).then(|| answer.get().tuple_item(8));
+            self.functions.try_push(function.transpose()?.map(Object::hold))?;
             if matches!(layout.sort, Sort::List | Sort::Dict) && !layout.is_derived {
                 self.tables[usize::from(layout.sort == Sort::Dict)] = Some(class);
             }

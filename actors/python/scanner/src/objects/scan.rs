@@ -53,6 +53,7 @@ pub(super) struct Scan {
     pub found: Found,
     /// While nodes are encoded, one that the scan has not met is a change by a thread.
     pub is_closed: bool,
+    pub trusts_witnesses: bool,
     pub recall: Recall,
     pub sections: Option<Sections>,
     entries: u32,
@@ -135,6 +136,7 @@ impl Scan {
             long: Map::default(),
             found: Found::default(),
             is_closed: false,
+            trusts_witnesses: false,
             recall: Recall::default(),
             sections: None,
             entries: 0,
@@ -210,9 +212,21 @@ impl Scan {
 
     /// Reads a node, without the items that lie in pieces. Gives the start of its signature, too.
     #[inline(always)]
-    pub(super) fn read(&mut self, it: Object, layout: Layout, number: u32) -> Result<(Content, u64)> {
+    pub(super) fn read(
+        &mut self,
+        it: Object,
+        layout: Layout,
+        number: u32,
+        description: Option<&Description>,
+    ) -> Result<(Content, u64)> {
         let start = self.reader.read.len();
-        if !self.is_closed && length(it, layout.sort) < LONG
+        if let Some(description) = description {
+            self.reader.items(description.call.get(), Sort::Tuple)?;
+            if let Some(lender) = &description.lender {
+                self.reader.read.try_push(lender.get())?;
+                self.reader.read[start + 1..].rotate_right(1);
+            }
+        } else if !self.is_closed && length(it, layout.sort) < LONG
             || self.is_closed && !self.long.contains_key(&(number as usize))
         {
             self.reader.items(it, layout.sort)?;
@@ -243,15 +257,26 @@ impl Scan {
         match known.filter(|number| self.mark(*number) != 0) {
             Some(number) => self.reference(number),
             None if self.reader.is_named(it) => self.outside(it),
-            None if layout.sort == Sort::Array && self.reader.array(it, layout).is_none() => self.outside(it),
-            None if layout.sort == Sort::Described && !self.describes(it, layout)? => self.outside(it),
-            None => self.meet(it, layout, known).and_then(|number| self.reference(number)),
+            None => match self.reader.refine(it, layout) {
+                layout if layout.sort == Sort::Described && !self.describes(it, layout)? => self.outside(it),
+                layout => self.meet(it, layout, known).and_then(|number| self.reference(number)),
+            },
         }
     }
 
     fn describes(&mut self, it: Object, layout: Layout) -> Result<bool> {
-        self.description = self.reader.description(it, layout)?;
+        self.description = self.description(it, layout)?;
         Ok(self.description.is_some())
+    }
+
+    #[inline(never)]
+    pub(super) fn description(&mut self, it: Object, layout: Layout) -> Result<Option<Description>> {
+        if self.trusts_witnesses
+            && let Some(witnesses) = self.numbers.witnesses(it)?
+        {
+            return witnesses.description().map(Some);
+        }
+        self.reader.description(it, layout)
     }
 
     #[inline(always)]
@@ -301,7 +326,10 @@ impl Scan {
         if !layout.sort.has_content() {
             return Ok(true);
         }
-        if matches!(layout.sort, Sort::Dict | Sort::Set | Sort::Described) {
+        if matches!(
+            self.reader.refine(it, layout).sort,
+            Sort::Dict | Sort::Set | Sort::Described
+        ) {
             return Ok(false);
         }
         self.reader.items(it, layout.sort)?;
@@ -401,9 +429,8 @@ impl Scan {
         let (index, place) = split(number);
         // A cycle of frozen nodes meets this rank, and is refused.
         self.blocks[index].marks[place] |= frozen * RANKS;
-        let description = self.description.take();
-        let (content, mut signature) =
-            self.read(description.as_ref().map_or(it, |it| it.call.get()), layout, number)?;
+        let mut description = self.description.take();
+        let (content, mut signature) = self.read(it, layout, number, description.as_ref())?;
         let is_long = content.items.is_empty() && length(it, sort) > 0;
         let draft = if is_long { None } else { self.draft(it, layout)? };
         if layout.is_derived {
@@ -445,7 +472,10 @@ impl Scan {
             // Its bytes take about the time and the memory of so many items.
             self.found.items += 16 + array.content().len() / 32;
         }
-        if let Some(description) = &description {
+        if let Some(description) = &mut description {
+            if let Some(witnesses) = description.witnesses.take() {
+                self.numbers.keep_witnesses(number, witnesses)?;
+            }
             let memory = description.memory.content()?;
             (signature, weight) = (mix(signature, arrays::sign(memory)), weight + memory.len());
             self.found.items += DESCRIPTION + memory.len() / 32;

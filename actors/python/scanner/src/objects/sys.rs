@@ -449,6 +449,15 @@ unsafe fn word(address: usize, at: usize) -> usize {
     unsafe { ptr::with_exposed_provenance::<usize>(address).add(at).read() }
 }
 
+/// The memory belongs to a living object, as the shim or an earlier witness has said.
+pub(super) fn with_memory<T>(address: usize, length: usize, read: impl FnOnce(&[u8]) -> T) -> T {
+    if length == 0 {
+        return read(&[]);
+    }
+    // SAFETY: no Python runs meanwhile, which could free it.
+    read(unsafe { slice::from_raw_parts(ptr::with_exposed_provenance(address), length) })
+}
+
 /// Asks the processor to fetch memory that will be read soon.
 #[inline(always)]
 pub(super) fn prefetch(_address: usize) {

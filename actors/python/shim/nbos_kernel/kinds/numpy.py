@@ -19,7 +19,7 @@ import numpy
 from nbos_kernel.internal.objects import layouts
 from nbos_kernel.internal.project.identity import DESCRIPTORS
 from nbos_kernel.internal.settings.opened import OPENED
-from nbos_kernel.kinds import instances
+from nbos_kernel.kinds import instances, numpy_small  # noqa: F401 - the second enters its describer
 from nbos_kernel.kinds import numpy_memory as arrays
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import is_notebook_class

@@ -225,6 +225,8 @@ class DType(Kind):
         """Many categories do join their frames, or each would have a copy of them."""
         if not _is_of_pandas(type(dtype)):
             return gc.get_referents(dtype)
+        if additions.of(dtype):
+            return (vars(dtype),)
         if type(dtype) is not pandas.CategoricalDtype or dtype.categories is None:
             return [getattr(dtype, it, None) for it in ("tz", "fill_value")]
         if len(dtype.categories) >= MANY:

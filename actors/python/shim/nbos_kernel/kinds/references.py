@@ -10,6 +10,7 @@ from types import FunctionType
 from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.internal.kinds import additions
+from nbos_kernel.internal.objects.layouts import DESCRIBERS
 from nbos_kernel.objects.kind import Found, Kind
 from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.settings.modules import is_of_notebook
@@ -41,6 +42,14 @@ class Reference(Kind):
     def reach(self, search: Search, reference: Any) -> None:
         search.leads_to((reference(),))
         search.usual(reference)
+
+
+def _describe(reference: Any) -> tuple[Any, ...]:
+    """Each node of a tree may have a weak reference to its parent."""
+    return (b"", (to_node, reference())) if reference.__callback__ is None else ()
+
+
+DESCRIBERS[weakref.ref] = _describe
 
 
 class Method(Kind):
@@ -167,6 +176,11 @@ class _Gone:
 @stored("references.refer")
 def refer(target: Any, callback: Any = None) -> weakref.ref[Any]:
     return weakref.ref(_Gone() if target is None else target, callback)
+
+
+@stored("references.to_node")
+def to_node(_memory: bytes, target: Any) -> weakref.ref[Any]:
+    return refer(target)
 
 
 @stored("references.method")

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import bisect
 import pickle
+import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
@@ -15,6 +16,7 @@ import numpy
 import torch
 
 from nbos_kernel.compat.torch import without_overrides
+from nbos_kernel.internal.kinds import torch_structs
 from nbos_kernel.internal.kinds.attributes import Attributes
 from nbos_kernel.internal.kinds.twins import TWINS, on_host
 from nbos_kernel.kinds import numpy_memory as arrays
@@ -156,7 +158,9 @@ class Storage(Kind):
         if (twin := TWINS.of_host(storage)) is not None:
             return tensors.of_device, (pickle.PickleBuffer(twin.content) if twin.size else b"", twin.size, twin.position)
         if storage.device.type == "cpu" and not storage.resizable() and storage.nbytes():
-            lender = _lender_of(pickler, storage.data_ptr(), storage.nbytes())
+            lender = _shared_array(storage)
+            if lender is None or not pickler.walked(lender):
+                lender = _lender_of(pickler, storage.data_ptr(), storage.nbytes())
             if lender is not None:
                 return tensors.borrow, (lender, storage.data_ptr() - arrays.address(lender), storage.nbytes())
         here = storage if storage.device.type == "cpu" else storage.cpu()
@@ -318,9 +322,22 @@ def _share(walker: Walker, storage: Any, pointer: int) -> None:
     """Tensors of one storage travel together, and with the array whose memory it is."""
     walker.lies_at(pointer)
     if not storage.resizable() and storage.device.type == "cpu":
-        lender = _lender_of(walker, pointer, storage.nbytes())
-        if lender is not None:
-            walker.push(lender)
+        lender = _shared_array(storage)
+        walker.push(_lender_of(walker, pointer, storage.nbytes()) if lender is None else lender)
+
+
+def _shared_array(storage: Any) -> Any:
+    """The root of the array that `from_numpy` has made the storage of, if more than the storage can write into it."""
+    array = torch_structs.lender_of(storage)
+    if array is None or not array.flags.writeable or HOMES.of(storage) is not None or TWINS.of_host(storage) is not None:
+        return None
+    box, array = [array], None
+    # Each count has the argument of the question, and the references of the storage and the box, or that of the view.
+    is_shared = sys.getrefcount(box[0]) > 3 or (box[0].base is not None and sys.getrefcount(box[0].base) > 2)
+    root, lender = arrays.root_of(box[0])
+    if type(lender) is torch.Tensor and root.flags.forc and root.flags.writeable:
+        return root
+    return root if is_shared and lender is None and root.flags.owndata else None
 
 
 def _below(tensor: Any, passed: set[Any]) -> list[Any]:
@@ -342,7 +359,7 @@ def _below(tensor: Any, passed: set[Any]) -> list[Any]:
 
 
 def _lender_of(asker: Walker | StatePickler, pointer: int, size: int) -> Any:
-    """The array whose memory a storage borrows (``torch.from_numpy``), if a variable leads to it."""
+    """The array whose memory a storage borrows in any way, if a variable leads to it."""
     if "lenders" not in asker.made:
         values = list(asker.namespace.values())
         for holder in [it for it in values if type(it) in (dict, list, tuple) and len(it) < 1000]:

@@ -3,18 +3,25 @@
 from __future__ import annotations
 
 import ctypes
+import functools
 import sys
 from typing import Any
 
+import numpy
 import torch
 
 from nbos_kernel.compat.torch import without_overrides
+from nbos_kernel.internal.kinds import torch_structs as structs
 from nbos_kernel.internal.objects.layouts import DESCRIBERS, IN_THIS_SCAN
+from nbos_kernel.kinds import numpy_memory as arrays
+from nbos_kernel.kinds import numpy_small
 from nbos_kernel.kinds import torch_memory as tensors
 from nbos_kernel.kinds.tensor_device import HOMES
 from nbos_kernel.wire.streams import BUFFER_MIN
 
 _COUNTS = hasattr(torch._C, "_storage_Use_Count") and hasattr(torch.Tensor, "_use_count")
+# The count of a base has the array's reference, and the argument of the question.
+_OF_ARRAY = 2
 
 
 def describe(tensor: Any) -> tuple[Any, ...]:
@@ -29,19 +36,72 @@ def _describe(tensor: Any) -> tuple[Any, ...]:
     if not _is_bare(tensor):
         return ()
     layout: tuple[int, ...] = (tensor.ndim, tensor.storage_offset(), *tensor.shape, *tensor.stride())
-    if (shared := IN_THIS_SCAN.get(id(tensor._base))) and shared == (tensor.dtype, tensor.untyped_storage()._cdata):
-        return b"", (tensors.small_view, tensor._base, *layout)
+    if (shared := IN_THIS_SCAN.get(id(tensor._base))) and shared[:2] == (tensor.dtype, tensor.untyped_storage()._cdata):
+        return _view(tensor, layout, shared[2])
     holders, base, storage = holders_of(tensor), tensor._base, tensor.untyped_storage()
-    size = storage.nbytes()
-    is_own = holders in _PRIVATE and size < BUFFER_MIN and storage.resizable() and not (HOMES.noted and HOMES.of(storage) is not None)
+    size, lender = storage.nbytes(), None
+    is_own = holders in _PRIVATE and size < BUFFER_MIN and not (HOMES.noted and HOMES.of(storage) is not None)
+    has_witnesses = structs.IS_KNOWN and tensor.ndim <= structs.MOST_AXES and (base is None or base.ndim <= structs.MOST_AXES)
+    if is_own and not structs.has_own_memory(storage):
+        lender = structs.lender_of(storage)
+        is_own = has_witnesses and _is_all_of(lender, storage)
     if base is not None:
         if not _is_bare(base) or base.dtype is not tensor.dtype or base.untyped_storage()._cdata != storage._cdata:
             return ()
         if not is_own:
-            IN_THIS_SCAN[id(base)] = base.dtype, storage._cdata
-            return b"", (tensors.small_view, base, *layout)
+            shared = IN_THIS_SCAN[id(base)] = base.dtype, storage._cdata, structs.of_base(base, False) if structs.IS_KNOWN else ()
+            return _view(tensor, layout, shared[2])
         layout = base.ndim, base.storage_offset(), *base.shape, *base.stride(), *layout
-    return (ctypes.string_at(storage.data_ptr(), size), (tensors.small, tensor.dtype, tensor.is_inference(), *layout)) if is_own else ()
+    if not is_own:
+        return ()
+    call = _one_tuple(tensors.small if lender is None else tensors.small_in_array, tensor.dtype, tensor.is_inference(), *layout)
+    if not has_witnesses:
+        return ctypes.string_at(storage.data_ptr(), size), call
+    witnesses = structs.of_tensor(tensor, base is not None) + structs.of_storage(storage, lender is not None)
+    witnesses += () if base is None else structs.of_base(base, True)
+    if lender is not None:
+        return call, id(lender), 0, 0, *witnesses, *numpy_small.witnesses(lender)
+    return call, 0, storage.data_ptr(), size, *witnesses
+
+
+def _view(tensor: Any, layout: tuple[int, ...], of_base: tuple[int, ...]) -> tuple[Any, ...]:
+    if not of_base or tensor.ndim > structs.MOST_AXES:
+        return b"", (tensors.small_view, tensor._base, *layout)
+    return _one_tuple(tensors.small_view, *layout), id(tensor._base), 0, 0, *structs.of_tensor(tensor, True), *of_base
+
+
+@functools.lru_cache(maxsize=1024)
+def _one_tuple(*call: Any) -> tuple[Any, ...]:
+    """The scanner keeps the call of each tensor, and most are equal."""
+    return call
+
+
+def _is_all_of(array: Any, storage: Any) -> bool:
+    """Whether `from_numpy` would make such a storage of the array again."""
+    if type(array) is not numpy.ndarray or array.dtype.kind not in "biufc" or not (array.flags.behaved and array.dtype.isnative):
+        return False
+    return (arrays.address(array), array.nbytes) == (storage.data_ptr(), storage.nbytes()) and _has_plain_memory(array)
+
+
+def _has_plain_memory(array: Any) -> bool:
+    """The tensor of a mapped file, or of another library's memory, travels as a copy."""
+    return arrays.in_memory_order(array).flags.c_contiguous and arrays.root_of(array)[1] is None
+
+
+def _describe_array(array: Any) -> tuple[Any, ...]:
+    """For the result of `numpy()`, whose tensor nothing else holds."""
+    if sys.getrefcount(array.base) > _OF_ARRAY or len(found := describe(tensor := array.base)) <= 2 or found[1]:
+        return ()
+    with without_overrides():
+        again = tensor.numpy()
+    if again.dtype is not array.dtype or _layout_of(again) != _layout_of(array):
+        return ()
+    call = _one_tuple(tensors.array_in_small, *found[0][1:])
+    return call, *found[1:4], *numpy_small.witnesses(array), id(tensor), object.__basicsize__, *found[4:]
+
+
+def _layout_of(array: Any) -> tuple[Any, ...]:
+    return arrays.address(array), array.shape, array.strides, array.flags.writeable
 
 
 def _is_bare(it: Any) -> bool:
@@ -65,3 +125,4 @@ with without_overrides(), torch._C._DisableTorchDispatch(), torch.inference_mode
     _PRIVATE = holders_of(torch.empty(1, device="cpu")), holders_of(torch.empty(1, device="cpu")[0])
 if _COUNTS:
     DESCRIBERS[torch.Tensor] = describe
+    numpy_small.BY_LENDER[torch.Tensor] = _describe_array

@@ -92,7 +92,7 @@ def without_hooks(session: Session, group: Group, free: Container[int]) -> int |
 
 def _sign(describer: _Describer, read: Callable[[], dict[str, Any]], named: Iterable[int], *addresses: list[int]) -> int | None:
     codec, facts = describer.session.codec, describer.facts
-    how = rules(layouts.to_compare, codec.singletons, [*codec.by_name, *named], codec.check or (lambda: None))
+    how = rules(layouts.to_sign, codec.singletons, [*codec.by_name, *named], codec.check or (lambda: None))
     # Only its reference count shows that an object is still private to a segment.
     counts = any(segment.ids for cut in facts.cuts.values() for segment in cut.segments)
     try:

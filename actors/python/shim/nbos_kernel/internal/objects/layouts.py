@@ -34,7 +34,7 @@ _POINTER = struct.calcsize("P")
 # Flags of a class: the dictionary lies in front of the instance, and the garbage collector knows the instance.
 _MANAGED_DICT, _HAVE_GC = 1 << 4, 1 << 14
 # Kinds enter a function here for a class of compiled code, so that its small instances become nodes. It gives the `Description` of
-# `reader.rs`, or an empty tuple. The arguments in there must not be made for it, but for atoms.
+# `reader.rs`, the tuple for `Witnesses::new`, or an empty tuple. The arguments in there must not be made for it, but for atoms.
 DESCRIBERS: dict[type, Callable[[Any], tuple[Any, ...]]] = {}
 # These functions keep here what they have found out about an object that many others share, by its address.
 IN_THIS_SCAN: dict[int, Any] = {}
@@ -68,17 +68,29 @@ class Layout(NamedTuple):
     can_share_attributes: bool = True
     # The instances are texts with attributes.
     has_text: bool = False
+    # This is its describer, or the `size` of a constant.
+    function: Callable[[Any], Any] | None = None
 
     def for_scanner(self, singletons: list[int]) -> tuple[Any, ...]:
-        return *self[:4], self.is_raw, ["__dict__" if self.can_share_attributes else "", dict, *self.slots], singletons, self.has_text
+        names = ["__dict__" if self.can_share_attributes else "", dict, *self.slots]
+        return *self[:4], self.is_raw, names, singletons, self.has_text, *filter(None, [self.function])
 
 
-_OTHER = Layout(Sort.OTHER)
+_OTHER, _ARRAY = Layout(Sort.OTHER), Layout(Sort.ARRAY, True, slots=("base", "dtype"))
 
 
 def to_compare(cls: Any) -> Layout:
     """For a fingerprint. The scanner reads an object if all its state is in Python's own containers and attributes."""
     return _OTHER if (layout := _in_memory(cls)).has_text else layout
+
+
+def to_sign(cls: Any) -> Layout:
+    """As `to_compare`, and the scanner reads small arrays too."""
+    return _ARRAY if _is_array(cls) else to_compare(cls)
+
+
+def _is_array(cls: Any) -> bool:
+    return cls is getattr(sys.modules.get("numpy"), "ndarray", None)
 
 
 def is_all_python(cls: Any) -> bool:
@@ -113,12 +125,12 @@ def to_copy(cls: Any) -> Layout:
     """For a scan. The scanner writes an object if, moreover, a loader can make it without code of its class."""
     if is_value(cls) or _is_value_of_a_library(cls):
         return Layout(_SORTS.get(cls, Sort.VALUE))
-    if cls is getattr(sys.modules.get("numpy"), "ndarray", None):
-        return Layout(Sort.ARRAY, True, slots=("base", "dtype"))
+    if _is_array(cls):
+        return _ARRAY._replace(function=DESCRIBERS.get(cls))
     if cls in DESCRIBERS:
-        return Layout(Sort.DESCRIBED, slots=(DESCRIBERS[cls],))
+        return Layout(Sort.DESCRIBED, function=DESCRIBERS[cls])
     if cls in CONSTANTS:
-        return Layout(Sort.CONSTANT, slots=(CONSTANTS[cls].size,))
+        return Layout(Sort.CONSTANT, function=CONSTANTS[cls].size)
     if issubclass(cls, (set, frozenset)) and not sets.IS_KNOWN:
         return _OTHER
     layout = _in_memory(cls)
@@ -150,10 +162,7 @@ def to_copy(cls: Any) -> Layout:
 
 def to_copy_beside_threads(cls: Any) -> Layout:
     """A function in Python would let the threads run."""
-    layout = to_copy(cls)
-    if layout.sort is Sort.CONSTANT:
-        return layout._replace(slots=(object.__sizeof__,))
-    return _OTHER if layout.sort is Sort.DESCRIBED else layout
+    return _OTHER if (layout := to_copy(cls)).sort is Sort.DESCRIBED else layout._replace(function=None)
 
 
 @functools.lru_cache(maxsize=4096)

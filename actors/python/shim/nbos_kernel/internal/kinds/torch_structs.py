@@ -1,0 +1,90 @@
+"""Reads torch's structures in C++, which say whose memory a storage has, and are the witnesses of a tensor's description.
+
+Their layout is no part of any interface, so it is checked first. With another layout tensors only take longer.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import sys
+from typing import Any
+
+import numpy
+import torch
+
+from nbos_kernel.compat.torch import without_overrides
+
+# The bytes of a `THPVariable`, a `TensorImpl`, a `StorageImpl`, an `AutogradMeta`, that of a view up to its base, and a deleter's context.
+_OBJECT, _TENSOR, _STORAGE, _META, _VIEW_META, _CONTEXT = 40, 176, 88, 136, 192, 40
+# Objects of Python and of torch begin with so many bytes, among them their count of references.
+_HEAD = 16
+# A `TensorImpl` has room for the sizes of so many axes.
+MOST_AXES = 5
+
+
+def _words(address: int, size: int) -> list[int]:
+    return (ctypes.c_size_t * (size // 8)).from_address(address)[:]
+
+
+def of_tensor(tensor: Any, is_view: bool) -> tuple[int, ...]:
+    return id(tensor) + _HEAD, _OBJECT - _HEAD, id(tensor), 0, *_of_structure(tensor._cdata, _HEAD, _VIEW_META if is_view else _META)
+
+
+def of_base(base: Any, is_private: bool) -> tuple[int, ...]:
+    """These follow the witnesses of its view. The counts of a shared base change with each other view."""
+    start = 0 if is_private else _HEAD
+    return *_of_structure(base._cdata, start, _META), id(base) + start, _OBJECT - start, id(base), 0
+
+
+def _of_structure(address: int, start: int, meta_size: int) -> tuple[int, ...]:
+    meta = ctypes.c_size_t.from_address(address + 24).value
+    return (address + start, _TENSOR - start, meta, meta_size) if meta else (address + start, _TENSOR - start)
+
+
+def of_storage(storage: Any, has_lender: bool) -> tuple[int, ...]:
+    own = storage._cdata, _STORAGE, id(storage), _HEAD
+    return (*own, _words(storage._cdata, _STORAGE)[4], _CONTEXT) if has_lender else own
+
+
+def has_own_memory(storage: Any) -> bool:
+    """A storage that `numpy()` has lent is as fixed in size as one that borrows."""
+    return bool(storage.resizable()) or (IS_KNOWN and _words(storage._cdata, _STORAGE)[3] == _FREES_OWN)
+
+
+def lender_of(storage: Any) -> Any:
+    """The array that `from_numpy` has made this storage of, or None."""
+    if not IS_KNOWN or (words := _words(storage._cdata, _STORAGE))[3] != _CALLS_FUNCTION:
+        return None
+    context = _words(words[4], _CONTEXT)
+    lender = ctypes.cast(context[1], ctypes.py_object).value if context[3:] == _RELEASES_ARRAY else None
+    return lender if issubclass(type(lender), numpy.ndarray) else None
+
+
+def _probe() -> tuple[int, int, list[int]] | None:
+    """The deleters of own and of borrowed memory, and the functions that release an array. None for another layout."""
+    if sys.platform != "linux" or torch.Tensor.__base__.__basicsize__ != _OBJECT:
+        return None
+    array, leaf = numpy.ones((3, 7)), torch.ones(1, dtype=torch.float32, device="cpu", requires_grad=True)
+    view = torch.from_numpy(array)[1:]
+    # The objects of the base and of the storage have to live on without a reference from Python.
+    base, storage = ((id(it), it._cdata) for it in (view._base, view.untyped_storage()))
+    own, of_memory = _words(view._cdata, _TENSOR), _words(storage[1], _STORAGE)
+    found = _words(id(view), _OBJECT)[2], own[2], _words(base[1], _TENSOR)[3:7:3], own[6:10], own[13:15], own[18:20], of_memory[2:11:4]
+    wanted = view._cdata, storage[1], [0, base[0]], [id(view), 2, 2, 7], [7, 1], [7, 14], [array.ctypes.data, array.nbytes, storage[0]]
+    if found != wanted or own[21] != torch._C._dispatch_keys(view).raw_repr() or not own[3] or _words(own[3], _VIEW_META)[-1] != base[1]:
+        return None
+    meta, context = _words(leaf._cdata, _TENSOR)[3], _words(of_memory[4], _CONTEXT)
+    before = _words(meta, _META)
+    leaf.requires_grad, leaf.grad = False, leaf.detach()
+    if leaf.grad._cdata not in _words(meta, _META) or before[-1] == _words(meta, _META)[-1] or context[1] != id(array):
+        return None
+    return _words(leaf.untyped_storage()._cdata, _STORAGE)[3], of_memory[3], context[3:]
+
+
+with without_overrides(), torch._C._DisableTorchDispatch(), torch.inference_mode(False):
+    try:
+        _FOUND = _probe()
+    except (AttributeError, RuntimeError):  # a torch may not know this numpy
+        _FOUND = None
+IS_KNOWN = _FOUND is not None
+_FREES_OWN, _CALLS_FUNCTION, _RELEASES_ARRAY = _FOUND or (0, 0, [])

@@ -1,0 +1,64 @@
+"""Describes the small arrays that the scanner cannot read: those of dates or objects, with shuffled axes, or in borrowed memory."""
+
+from __future__ import annotations
+
+import ctypes
+from collections.abc import Callable
+from typing import Any
+
+import numpy
+
+from nbos_kernel.internal.objects.layouts import DESCRIBERS
+from nbos_kernel.kinds import numpy_memory as arrays
+from nbos_kernel.objects.kind import known
+from nbos_kernel.objects.survey import MANY
+from nbos_kernel.stored import stored
+from nbos_kernel.wire.streams import BUFFER_MIN
+
+# Kinds enter a function here that describes an array in the memory of an instance of their class.
+BY_LENDER: dict[type, Callable[[Any], tuple[Any, ...]]] = {}
+# numpy's ABI fixes the bytes of an array's fields up to its flags, and the place of the pointer to its shape and strides.
+_FIELDS, _AXES_AT = 52, 16
+
+
+def describe(array: Any) -> tuple[Any, ...]:
+    dtype, lender = array.dtype, type(array.base)
+    if not 0 < array.nbytes < BUFFER_MIN:
+        return ()
+    if dtype.hasobject:
+        is_simple = dtype is numpy.dtype(object) and array.flags.owndata and array.flags.carray and array.ndim == 1 and array.size < MANY
+        return (b"", (of_objects, *array.tolist())) if is_simple else ()
+    layout = dtype, array.flags.writeable, *array.shape, *array.strides
+    if array.flags.owndata:
+        is_dense = array.base is None and arrays.in_memory_order(array).flags.c_contiguous
+        return ((own, *layout), 0, arrays.address(array), array.nbytes, *witnesses(array)) if is_dense else ()
+    if lender is bytes or (lender is numpy.ndarray and array.base.flags.owndata and not array.base.dtype.hasobject):
+        start = arrays.address(array.base if lender is numpy.ndarray else numpy.frombuffer(array.base, "u1"))
+        return (part, arrays.address(array) - start, *layout), id(array.base), 0, 0, *witnesses(array)
+    cls: Any = lender
+    known(cls)  # this loads its kind
+    return BY_LENDER[lender](array) if lender in BY_LENDER else ()
+
+
+def witnesses(array: Any) -> tuple[int, ...]:
+    fields = id(array) + object.__basicsize__
+    return (fields, _FIELDS, ctypes.c_size_t.from_address(fields + _AXES_AT).value, 16 * array.ndim) if array.ndim else (fields, _FIELDS)
+
+
+DESCRIBERS[numpy.ndarray] = describe
+
+
+@stored("arrays.small_own")
+def own(content: bytes, dtype: Any, writeable: bool, *axes: int) -> Any:
+    return arrays.own(content, None, dtype, axes[: len(axes) // 2], axes[len(axes) // 2 :] or "C", writeable)
+
+
+@stored("arrays.small_part")
+def part(_content: bytes, base: Any, offset: int, dtype: Any, writeable: bool, *axes: int) -> Any:
+    layout = None, offset, axes[: len(axes) // 2], axes[len(axes) // 2 :], dtype, writeable
+    return arrays.borrow(base, *layout, False) if type(base) is bytes else arrays.view(base, *layout)
+
+
+@stored("arrays.small_of_objects")
+def of_objects(_content: bytes, *items: Any) -> Any:
+    return numpy.fromiter(items, object, len(items))
