@@ -56,6 +56,11 @@ CASES = {
         "x[3][1].append(1); x[4][0] = x[5]; part = x[6][1:]; part[1] = len(x[3][1])",
         "x[:7], x[4][0] is x[5], part.base is x[6]",
     ),
+    "a column of lists as from Parquet": (
+        "import numpy as np; x = np.split(np.array(list('abcd' * 5000), object), [0, *range(0, 20_001, 4)])",
+        "x[3].base[5] += '!'; x[4][0] = 1; head = x[:5]; z = x[:3]",
+        "x[:5], x[-1], x[2].base is x[9].base",
+    ),
     "small arrays of records": (
         "import numpy as np; kind = np.dtype('i2,f8'); x = [np.zeros(3, kind) for n in range(5000)]; x[:2] = x[2]['f1'], x[3][::-1]",
         "x[0] += 1; x[1]['f0'][0] += 2; row = x[4][1]; row['f0'] += 3",
@@ -73,6 +78,16 @@ HEAVY = {
         "import pandas as pd; x = pd.DataFrame({'l': [[n] for n in range(90_000)], 'n': 1}); r = [it for _, it in x[:1100].iterrows()]",
         "r[3].l.append(1)",
         "x.l[3], r[9].l is x.l[9]",
+    ),
+    "losses of a training": (
+        "import torch; w = torch.ones(2, requires_grad=True); x = [(w * w * n).sum() for n in range(3000)]\nfor it in x: it.backward()",
+        "x[1].detach_(); x[2].data += 1; x[3] = None; x[3] = (w * w).mean(); x[3].backward()",
+        "x[:5], x[0].is_leaf",
+    ),
+    "rows of batches in inference mode": (
+        "import torch\nwith torch.inference_mode(): t = [torch.ones(64, 2) * n for n in range(64)]; x = [row for it in t for row in it]",
+        "with torch.inference_mode(): t[0] += 1; x[1] *= 2",
+        "x[:3], t[0][:3], x[0].is_inference()",
     ),
     "rows of a tensor": (
         "import torch; t = torch.arange(90_000.).reshape(-1, 10).clone(); x = list(t)",

@@ -141,11 +141,12 @@ def test_a_seal_hides_no_new_geometry_at_an_old_address_and_no_index():
     check_beside_plain([made, replaced, "shapely.prepare(x[3]);", CRASH, asked, "shapely.destroy_prepared(x[3])", CRASH, asked])
 
 
-def test_thousands_of_graphs_of_pytorch_geometric_are_scanned():
-    def is_scanned(session):
-        nodes, walked = map(int, session.run(FACTS).split())
-        assert nodes > 30 * walked
+def is_scanned(session):
+    nodes, walked = map(int, session.run(FACTS).split())
+    assert nodes > 30 * walked
 
+
+def test_thousands_of_graphs_of_pytorch_geometric_are_scanned():
     made = """
 import torch; from torch_geometric.data import Batch, Data, HeteroData
 x = [Data(x=torch.full((3, 2), n), edge_index=torch.tensor([[0], [2]])) for n in range(1500)]
@@ -153,3 +154,16 @@ x += [HeteroData(a={'x': torch.ones(2)}, a__to__a={'edge_index': torch.tensor([[
 """
     asked = "print(Batch.from_data_list(x[:3]).x, x[5], x[5].num_edges, x[-1], x[-1]['to'].size(), lone['to'].size())"
     check_beside_plain([made, is_scanned, MOVE, asked, "x[1].x += 1; x[5].y = 1", CRASH, asked])
+
+
+def test_thousands_of_encodings_keep_each_change():
+    made = """
+import tokenizers, transformers
+inner = tokenizers.Tokenizer(tokenizers.models.WordLevel({'a': 0, 'u': 1}, 'u'))
+inner.pre_tokenizer = tokenizers.pre_tokenizers.Whitespace()
+tokenize = transformers.PreTrainedTokenizerFast(tokenizer_object=inner)
+x = [tokenize(['a b'] * 2000, ['a'] * 2000), *(tokenize('b a', return_tensors='pt') for _ in range(1500))]; all = x[0].encodings
+"""
+    changes = "all[0].pad(5)", "all[1].truncate(1); all[1].pad(3)", "all[2].set_sequence_id(1)", "x[3]['label'] = 1; first = all[0]"
+    asked = "print([(it.tokens, it.n_sequences, vars(it)) for it in all[:4]], x[3], x[3].word_ids(), x[3].n_sequences, first is x[0][0])"
+    check_beside_plain([made, is_scanned, *changes, CRASH, asked, "all[3].note = 1", CRASH, asked, MOVE, asked])

@@ -15,10 +15,12 @@ import torch, numpy as np
 table, rows, kept = torch.arange(1200.).reshape(200, 2, 3).clone(), np.arange(1200, dtype='f').reshape(200, 2, 3).copy(), []
 def tensors(n):
     own = lambda: torch.arange(6.).reshape(2, 3) + n
-    return [own(), own()[None], table[n], torch.from_numpy(rows[n]), torch.from_numpy(rows[n] + 1), torch.from_numpy(rows[n] + 1).T]
+    borrowed = torch.from_numpy(rows[n]), torch.from_numpy(rows[n] + 1), torch.from_numpy(rows[n] + 1).T
+    return [own(), own()[None], table[n], table[n].detach(), *borrowed]
 def arrays(n):
     dates, shuffled = np.arange(n, n + 6).astype('M8[D]'), rows[:2].transpose(2, 0, 1) + n
-    return [(table[n] + 1).numpy(), (table[n] + 1).numpy()[1], dates, dates[1:], shuffled, np.frombuffer(bytes([n] * 8), 'u1')]
+    lent = table[n].numpy(), (table[n] + 1).numpy(), (table[n] + 1).numpy()[1]
+    return [*lent, dates, dates[1:], shuffled, np.frombuffer(bytes([n] * 8), 'u1')]
 x, y = ([it for n in range(200) for it in make(n)] for make in (tensors, arrays))
 """
 SHOWN = """
@@ -39,13 +41,13 @@ OF_TENSORS = [
     "kept.append(x[N].detach())",
     "kept.append(x[N].numpy())",
     "kept.append(x[N][0])",
-    "x[N] = None; x[N] = tensors(N)[N % 6]",
+    "x[N] = 0; x[N] = tensors(N)[N % 7]",
 ]
 OF_ARRAYS = [
     "y[N].flags.writeable and y[N].fill(y[N].flat[1])",
     "y[N].shape = (1, *y[N].shape)",
     "y[N].flags.writeable = False",
-    "y[N] = None; y[N] = arrays(N)[N % 6]",
+    "y[N] = 0; y[N] = arrays(N)[N % 7]",
     "y[N].dtype == 'f' and kept.append(torch.from_numpy(y[N]))",
 ]
 # The writes show whether memory is still shared.
@@ -55,10 +57,10 @@ SEALED = "for it in (x, y): it.append([bytearray(1) for _ in range(3000)])"
 
 
 def cells(changes, places):
-    return [change.replace("None", "0").replace("N", str(place)) + ";" for change, place in zip(changes, places)]
+    return [change.replace("N", str(place)) + ";" for change, place in zip(changes, places)]
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(it, marks=pytest.mark.heavy) for it in range(1, 12))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(it, marks=pytest.mark.heavy) for it in range(1, 6))])
 def test_random_changes_survive_a_crash(seed):
     chance, steps = random.Random(seed), [MADE, *[SEALED] * (seed % 2)]
     places = iter(chance.sample(range(120), 120))

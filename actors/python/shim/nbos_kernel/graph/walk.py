@@ -21,7 +21,7 @@ from nbos_kernel.compat import cloudpickle, stdlib
 from nbos_kernel.internal.kinds import parts
 from nbos_kernel.internal.kinds.identities import IDENTITIES
 from nbos_kernel.internal.objects import scanner
-from nbos_kernel.internal.objects.heap import Found, Scan
+from nbos_kernel.internal.objects.heap import Found, Scan, is_base
 from nbos_kernel.internal.objects.layouts import Sort, likely_sort
 from nbos_kernel.internal.objects.loading import items_of_queue
 from nbos_kernel.objects.classify import (
@@ -486,7 +486,7 @@ class Walker:
             return True  # thousands of views may lead to one array
         if self._is_of_island(container):
             return False
-        if values is not None and self._may_enter:
+        if values is not None and self._may_enter and not is_base(container):
             if self.scan is None:
                 raise NeedsScan
             for found in self.scan.enter_array(self._member, container, values):

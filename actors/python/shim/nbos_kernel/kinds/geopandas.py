@@ -2,14 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any
-
-from nbos_kernel.kinds.pickle_hooks import by_attributes
-from nbos_kernel.objects.kind import Kind
+from nbos_kernel.kinds.pickle_hooks import ByAttributes
 
 
-class Column(Kind):
-    types, exact = ("geopandas.array.GeometryArray",), True
-
-    def reduce(self, pickler: Any, column: Any) -> Any:
-        return by_attributes(column)
+class Column(ByAttributes):
+    types = ("geopandas.array.GeometryArray",)

@@ -22,22 +22,27 @@ _FIELDS, _AXES_AT = 52, 16
 
 
 def describe(array: Any) -> tuple[Any, ...]:
-    dtype, lender = array.dtype, type(array.base)
-    if not 0 < array.nbytes < BUFFER_MIN:
+    lender: Any = type(array.base)
+    if array.nbytes >= BUFFER_MIN or not array.itemsize or (array.dtype.hasobject and array.dtype is not numpy.dtype(object)):
         return ()
-    if dtype.hasobject:
-        is_simple = dtype is numpy.dtype(object) and array.flags.owndata and array.flags.carray and array.ndim == 1 and array.size < MANY
-        return (b"", (of_objects, *array.tolist())) if is_simple else ()
-    layout = dtype, array.flags.writeable, *array.shape, *array.strides
+    layout = array.dtype, array.flags.writeable, *array.shape, *array.strides
+    if array.flags.owndata and array.dtype.hasobject:
+        return (b"", (of_objects, *array.tolist())) if array.flags.carray and array.ndim == 1 and array.size < MANY else ()
     if array.flags.owndata:
         is_dense = array.base is None and arrays.in_memory_order(array).flags.c_contiguous
         return ((own, *layout), 0, arrays.address(array), array.nbytes, *witnesses(array)) if is_dense else ()
-    if lender is bytes or (lender is numpy.ndarray and array.base.flags.owndata and not array.base.dtype.hasobject):
+    if lender is bytes or (lender is numpy.ndarray and _keeps_its_layout(array.base, array)):
         start = arrays.address(array.base if lender is numpy.ndarray else numpy.frombuffer(array.base, "u1"))
-        return (part, arrays.address(array) - start, *layout), id(array.base), 0, 0, *witnesses(array)
-    cls: Any = lender
-    known(cls)  # this loads its kind
+        return (part, array.size and arrays.address(array) - start, *layout), id(array.base), 0, 0, *witnesses(array)
+    known(lender)  # this loads its kind
     return BY_LENDER[lender](array) if lender in BY_LENDER else ()
+
+
+def _keeps_its_layout(base: Any, view: Any) -> bool:
+    """Whether the view can be made over a copy of its base."""
+    if not base.size or (base.dtype.hasobject and base.dtype is not view.dtype):
+        return False
+    return bool(base.flags.owndata or (base.flags.forc and base.flags.writeable >= view.flags.writeable))
 
 
 def witnesses(array: Any) -> tuple[int, ...]:

@@ -2,16 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Any
-
-from nbos_kernel.internal.objects.layouts import WithoutHooks
-from nbos_kernel.kinds.pickle_hooks import by_attributes
+from nbos_kernel.kinds.pickle_hooks import ByAttributes
 
 _CLASSES = "data.Data hetero_data.HeteroData storage.BaseStorage storage.GlobalStorage storage.NodeStorage storage.EdgeStorage"
 
 
-class Graph(WithoutHooks):
-    types, exact = tuple(f"torch_geometric.data.{it}" for it in _CLASSES.split()), True
-
-    def reduce(self, pickler: Any, graph: Any) -> Any:
-        return by_attributes(graph)
+class Graph(ByAttributes):
+    types = tuple(f"torch_geometric.data.{it}" for it in _CLASSES.split())

@@ -121,14 +121,14 @@ def view(base: Any, offset: int, shape: Any, stride: Any, requires_grad: bool, s
 @stored("tensors.small")
 def small(content: bytes, dtype: Any, inference: bool, axes: int, offset: int, *rest: int) -> Any:
     """`rest` has the shape and the strides, and then perhaps the layout of a view."""
-    return _small(own(content, len(content), "cpu", False), dtype, inference, axes, offset, *rest)
+    return small_in_storage(b"", own(content, len(content), "cpu", False), dtype, inference, axes, offset, *rest)
 
 
 @stored("tensors.small_in_array")
 def small_in_array(_content: bytes, array: Any, *layout: Any) -> Any:
     import torch
 
-    return _small(torch.from_numpy(array).untyped_storage(), *layout)
+    return small_in_storage(b"", torch.from_numpy(array).untyped_storage(), *layout)
 
 
 @stored("tensors.array_in_small")
@@ -136,7 +136,18 @@ def array_in_small(*description: Any) -> Any:
     return small(*description).numpy()
 
 
-def _small(storage: Any, dtype: Any, inference: bool, axes: int, offset: int, *rest: int) -> Any:
+@stored("tensors.array_in_storage")
+def array_in_storage(*description: Any) -> Any:
+    return small_in_storage(*description).numpy()
+
+
+@stored("tensors.small_used_up")
+def small_used_up(content: bytes, step: str, *layout: Any) -> Any:
+    return history.without(small(content, *layout), step, None)
+
+
+@stored("tensors.small_in_storage")
+def small_in_storage(_content: bytes, storage: Any, dtype: Any, inference: bool, axes: int, offset: int, *rest: int) -> Any:
     made = over_storage(storage, dtype, offset, rest[:axes], rest[axes : 2 * axes], (False, False, inference))
     return small_view(b"", made, *rest[2 * axes :]) if rest[2 * axes :] else made
 

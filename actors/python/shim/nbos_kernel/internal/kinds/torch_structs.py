@@ -16,6 +16,8 @@ from nbos_kernel.compat.torch import without_overrides
 
 # The bytes of a `THPVariable`, a `TensorImpl`, a `StorageImpl`, an `AutogradMeta`, that of a view up to its base, and a deleter's context.
 _OBJECT, _TENSOR, _STORAGE, _META, _VIEW_META, _CONTEXT = 40, 176, 88, 136, 192, 40
+# A step of a history has its serial number within so many bytes.
+_STEP = 32
 # Objects of Python and of torch begin with so many bytes, among them their count of references.
 _HEAD = 16
 # A `TensorImpl` has room for the sizes of so many axes.
@@ -44,6 +46,18 @@ def _of_structure(address: int, start: int, meta_size: int) -> tuple[int, ...]:
 def of_storage(storage: Any, has_lender: bool) -> tuple[int, ...]:
     own = storage._cdata, _STORAGE, id(storage), _HEAD
     return (*own, _words(storage._cdata, _STORAGE)[4], _CONTEXT) if has_lender else own
+
+
+def of_part(tensor: Any, storage: Any) -> tuple[int, ...]:
+    """For a tensor without a base in a shared storage."""
+    return *of_tensor(tensor, False), storage._cdata + _HEAD, _STORAGE - _HEAD
+
+
+def of_step(tensor: Any) -> tuple[int, ...]:
+    """The last step of a history begins with its class and its serial number. Its hooks lie in a dictionary of the tensor."""
+    hooks = tensor._backward_hooks
+    step = _words(_words(tensor._cdata, _TENSOR)[3], _META)[6]
+    return (step, _STEP) if hooks is None else (step, _STEP, id(hooks) + _HEAD, 8)
 
 
 def has_own_memory(storage: Any) -> bool:
@@ -76,7 +90,8 @@ def _probe() -> tuple[int, int, list[int]] | None:
     meta, context = _words(leaf._cdata, _TENSOR)[3], _words(of_memory[4], _CONTEXT)
     before = _words(meta, _META)
     leaf.requires_grad, leaf.grad = False, leaf.detach()
-    if leaf.grad._cdata not in _words(meta, _META) or before[-1] == _words(meta, _META)[-1] or context[1] != id(array):
+    after = _words(meta, _META)
+    if after[5:7] != [leaf.grad._cdata, 0] or before[-1] == after[-1] or context[1] != id(array):
         return None
     return _words(leaf.untyped_storage()._cdata, _STORAGE)[3], of_memory[3], context[3:]
 

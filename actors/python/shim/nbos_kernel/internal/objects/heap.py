@@ -82,12 +82,21 @@ _COLUMNS: weakref.WeakValueDictionary[bytes, Column] = weakref.WeakValueDictiona
 _LAYOUTS: dict[int, tuple[weakref.ref[type], layouts.Layout]] = {}
 # The addresses of plain objects to which outside objects have led. A later object at such an address only travels more slowly.
 _LEFT_OUT: set[int] = set()
+# The same for the arrays of objects that the heap itself needs, as the base of its views. Each has its size.
+_BASES: dict[int, int] = {}
 # One capture of a heap adds so many at most.
 _MOST_EARLY = 1 << 17
 
 
+def is_base(array: Any) -> bool:
+    """Whether the elements of this array have to stay out of heaps."""
+    return id(array) in _BASES and _BASES[id(array)] == getattr(array, "size", None)
+
+
 def keep_left_out(tokens: Container[int], units: Iterable[Unit | Column]) -> None:
     """Many addresses of dead objects would take the nodes of a later heap out of it."""
+    for address in [it for it in _BASES if it not in tokens]:
+        del _BASES[address]
     if len(_LEFT_OUT) >= MANY:
         outside = {it for unit in units if isinstance(unit, Unit) for it in unit.outside}
         _LEFT_OUT.difference_update([it for it in _LEFT_OUT - outside if it not in tokens])
@@ -259,6 +268,10 @@ class Heap:
         self.is_written = True
 
     def elements(self, array: Any) -> Call | None:
+        if not self.is_written and id(array) in self._arrays:
+            bases = {key: it.size for key, (it, _) in self._scan.arrays.items() if key in self._scan.outside and hasattr(type(it), "size")}
+            self._scan.leaves_out_more = not bases.items() <= _BASES.items()
+            _BASES.update(bases)
         return self._use(id(array), self._arrays[id(array)]) if id(array) in self._arrays else None
 
     def check_use(self) -> None:

@@ -41,13 +41,13 @@ IN_THIS_SCAN: dict[int, Any] = {}
 
 
 class Constant(NamedTuple):
-    """The instances of such a class of compiled code cannot change. They are nodes that count by their addresses."""
+    """The instances of such a class of compiled code are nodes that count by their addresses. Any change shows in their *flags*."""
 
     # This gives about the bytes of one instance.
     size: Callable[[Any], int]
     # This takes instances of one class, and gives an object that loads as their copies.
     column: Callable[[list[Any]], Any]
-    # This takes the same, and gives a function that reads the flags which they can still get.
+    # This takes the same, and gives a function that reads their flags.
     flags: Callable[[list[Any]], Callable[[], bytes]]
 
 
