@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from nbos_kernel.kinds.pickle_hooks import ByAttributes
+from nbos_kernel.internal.kinds.attributes import AllAttributes
 
 
-class Column(ByAttributes):
+class Column(AllAttributes):
     types = ("geopandas.array.GeometryArray",)

@@ -143,15 +143,6 @@ def by_attributes(obj: Any) -> Any:
     return instances.instance, (type(obj), object), (None, None, instances.all_attributes(obj)), None, None, set_whole
 
 
-class ByAttributes(layouts.WithoutHooks):
-    """The base of the kinds whose objects are only attributes, and travel better without their hooks."""
-
-    exact = True
-
-    def reduce(self, pickler: StatePickler, x: Any) -> Any:
-        return by_attributes(x)
-
-
 def shared_with_class(obj: Any, *others: Any) -> Any:
     """The reduce value of a library's object whose ``__dict__`` is an attribute of its class; None for any other object. `others`:
     objects that are to be loaded before it."""

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from nbos_kernel.kinds.pickle_hooks import ByAttributes
+from nbos_kernel.internal.kinds.attributes import AllAttributes
 
 _CLASSES = "data.Data hetero_data.HeteroData storage.BaseStorage storage.GlobalStorage storage.NodeStorage storage.EdgeStorage"
 
 
-class Graph(ByAttributes):
+class Graph(AllAttributes):
     types = tuple(f"torch_geometric.data.{it}" for it in _CLASSES.split())

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from nbos_kernel.kinds.pickle_hooks import ByAttributes
+from nbos_kernel.internal.kinds.attributes import AllAttributes
 
 
-class Batch(ByAttributes):
+class Batch(AllAttributes):
     types = ("transformers.tokenization_utils_base.BatchEncoding",)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from nbos_kernel.kinds import instances
+from nbos_kernel.internal.objects.layouts import WithoutHooks
+from nbos_kernel.kinds import instances, pickle_hooks
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.kind import Call, Found, Kind, full_name
@@ -40,6 +41,15 @@ class Attributes(Recent):
 
     def digest(self, x: Any) -> Found:
         return full_name(type(x)), [(f".{name}", _given(it)) for name, it in sorted(self.attributes(x).items())]
+
+
+class AllAttributes(WithoutHooks):
+    """As `Attributes`, and none is left out or replaced. So the scanner can read such objects."""
+
+    exact = True
+
+    def reduce(self, pickler: StatePickler, x: Any) -> Any:
+        return pickle_hooks.by_attributes(x)
 
 
 def _given(it: Any) -> Any:
