@@ -90,6 +90,19 @@ def test_only_new_objects_are_described_and_no_base_is_kept_alive(session):
     assert session.run(freed).text.strip() == "[None, None]"
 
 
+def test_descriptions_last_beside_a_thread(session):
+    session.run(MADE)
+    session.run("import threading, time\ndef work():\n  while True: x[7].add_(0); time.sleep(0.01)")
+    session.reads("threading.Thread(target=work, daemon=True).start()")
+    session.reads("x[0] += 1; x[1].unsqueeze_(0); y[1] += 1", 400_000)
+    assert session.after_a_crash(SHOWN) == session.run(SHOWN).text.strip()
+
+
+def test_zeros_without_memory_do_not_end_the_kernel(session):
+    session.run(MADE + "x.append(torch._efficientzerotensor(9))")
+    assert session.after_a_crash("x[7].sum()") == "tensor(21.)"
+
+
 def test_a_tensor_shares_the_memory_of_an_array_wherever_that_is_held():
     made = "import torch, types, numpy as np; o = types.SimpleNamespace(a=np.zeros(4), b=[[np.zeros((2, 2))]], c=torch.zeros(2).numpy())"
     borrowed = "a, b, c = map(torch.from_numpy, (o.a, o.b[0][0][1], o.c))"

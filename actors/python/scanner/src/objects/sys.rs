@@ -3,7 +3,7 @@
 //! Two rules make these calls sound. The thread holds the interpreter's lock, because Python calls through `ctypes.PyDLL`. And an
 //! [`Object`] is borrowed: it is used only while an [`Owned`] holds it, or no Python code has run since a holder showed it. Only
 //! [`Object::call`] and the drop of an [`Owned`] can run Python code, because the garbage collector is paused. Only
-//! [`super::recall`] keeps one for longer, while the memory of its holder is not written.
+//! [`super::recall`] and [`super::witnesses`] keep one for longer, while the memory of its holder stays the same.
 #![allow(unsafe_code)]
 
 use std::ffi::{CStr, c_char, c_int, c_void};

@@ -36,7 +36,8 @@ impl Span {
         };
         let (address, length) = (number(at)?, number(at + 1)?);
         let fits = address >> ADDRESS_BITS == 0 && length >> (u64::BITS - ADDRESS_BITS) == 0;
-        fits.then_some(Self(address | length << ADDRESS_BITS))
+        (fits && (address != 0 || length == 0))
+            .then_some(Self(address | length << ADDRESS_BITS))
             .ok_or(Stop::Refused)
     }
 

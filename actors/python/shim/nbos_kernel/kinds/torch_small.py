@@ -43,6 +43,8 @@ def _describe(tensor: Any) -> tuple[Any, ...]:
         return _view(tensor, layout, shared[2])
     holders, base, storage = holders_of(tensor), tensor._base, tensor.untyped_storage()
     size, lender = storage.nbytes(), None
+    if size and not storage.data_ptr():
+        return ()  # autograd has zeros without memory
     is_of_host = not HOMES.noted or HOMES.of(storage) is None
     is_own = holders in _PRIVATE and size < BUFFER_MIN and is_of_host
     has_witnesses = structs.IS_KNOWN and tensor.ndim <= structs.MOST_AXES and (base is None or base.ndim <= structs.MOST_AXES)

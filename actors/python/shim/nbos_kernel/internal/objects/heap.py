@@ -136,7 +136,7 @@ class Scan:
             trusts_notes = takes_notes and _same_layouts() and not self._store.chunks.distrusts
             how = rules(layout_of, self._singletons, [*self._named(), *_LEFT_OUT], check)
             layouts.IN_THIS_SCAN.clear()
-            self._call(b"begin", how, takes_notes and last_thread, trusts_notes, alone and not self._store.chunks.distrusts)
+            self._call(b"begin", how, takes_notes and last_thread, trusts_notes, not self._store.chunks.distrusts)
             self.has_begun = True
         if member != self._member:
             self._member = member

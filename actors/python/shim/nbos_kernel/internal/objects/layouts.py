@@ -162,7 +162,7 @@ def to_copy(cls: Any) -> Layout:
 
 def to_copy_beside_threads(cls: Any) -> Layout:
     """A function in Python would let the threads run."""
-    return _OTHER if (layout := to_copy(cls)).sort is Sort.DESCRIBED else layout._replace(function=None)
+    return to_copy(cls)._replace(function=None)
 
 
 @functools.lru_cache(maxsize=4096)
