@@ -60,7 +60,13 @@ def cells(changes, places):
     return [change.replace("N", str(place)) + ";" for change, place in zip(changes, places)]
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(it, marks=pytest.mark.heavy) for it in range(1, 6))])
+def test_each_change_of_each_sort_survives_a_crash():
+    changes = [f"for N in range({7 * at}, {7 * at + 7}): {it}" for some in (OF_TENSORS, OF_ARRAYS) for at, it in enumerate(some)]
+    check_beside_plain([MADE, *changes, CRASH, WRITTEN, SHOWN])
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("seed", range(4))
 def test_random_changes_survive_a_crash(seed):
     chance, steps = random.Random(seed), [MADE, *[SEALED] * (seed % 2)]
     places = iter(chance.sample(range(120), 120))
