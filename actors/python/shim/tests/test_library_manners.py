@@ -7,6 +7,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from beside import CRASH, MOVE, check_beside_plain, with_library
 from moving import Moving, moving
 
 from nbos_kernel.internal.kinds.attributes import OLDER_NODES, Attributes
@@ -80,3 +81,9 @@ def test_a_recent_kind_pins_its_objects_beside_older_nodes(monkeypatch: pytest.M
     assert travel(pickler, thing)[1] == (type(thing), object)
     monkeypatch.setattr(Context, "has_older_nodes", True)
     assert travel(pickler, thing) == OLDER_NODES
+
+
+def test_an_import_in_another_process_knows_that_it_is_in_a_notebook(tmp_path: Path) -> None:
+    source = "import builtins\nSEEN = [hasattr(builtins, it) for it in ('get_ipython', 'exit', 'display')]"
+    shown = "print(lib.SEEN); pd.DataFrame([range(1000, 1019)])"
+    check_beside_plain([with_library(tmp_path, source), "import pandas as pd", MOVE, shown, CRASH, shown])

@@ -114,3 +114,10 @@ def test_a_tensor_shares_the_memory_of_an_array_wherever_that_is_held():
     borrowed = "a, b, c = map(torch.from_numpy, (o.a, o.b[0][0][1], o.c))"
     written = "a += 1; b += 2; o.c += 3; print(o, c)"
     check_beside_plain([made, borrowed, CRASH, written, MOVE, written])
+
+
+def test_memory_that_processes_share_stays_shared():
+    made = "import os, torch; x = [it for _ in range(700) for it in (torch.zeros(2), torch.zeros(2, 2)[1])]"
+    shared = "x[0].share_memory_(); x[1].share_memory_(); x[2] = x[2].share_memory_().numpy()"
+    written = "if not (pid := os.fork()): [it.__iadd__(1) for it in x[:4]]; os._exit(0)\nos.waitpid(pid, 0); print(x[:4])"
+    check_beside_plain([made, shared, CRASH, written, MOVE, written])

@@ -139,7 +139,7 @@ class Apply:
         session.codec.refresh()
         BOOK.learn_homes(header["pinned"])
         named = [name for it in (*header["groups"], *header["deferred"], *header["failed"]) for name in (it["key"], *it["names"])]
-        with _muted(), destructors.replacing(session.groups, [*named, *header["deleted"]]):
+        with _as_silent_cell(session.shell), destructors.replacing(session.groups, [*named, *header["deleted"]]):
             self._delete(header["deleted"])
             self._leave_places()  # before what is loaded looks up the names that they hid
             session.history.expect(functools.cache(lambda: self._inputs(parts)))
@@ -311,7 +311,7 @@ class Apply:
             return
         session.unread_since = environment.changed()
         session.codec.refresh()
-        with collector.held(), _muted(), neutral(), destructors.replacing(session.groups, session.unread):
+        with collector.held(), _as_silent_cell(session.shell), neutral(), destructors.replacing(session.groups, session.unread):
             self._read_again()
 
     def _read_again(self) -> None:
@@ -481,12 +481,14 @@ class Apply:
 
 
 @contextlib.contextmanager
-def _muted() -> Iterator[None]:
-    """Imports and constructors may print; a standby has no cell to show it in."""
+def _as_silent_cell(shell: Any) -> Iterator[None]:
+    """Imports and constructors may print, and a standby has no cell to show it in. They also tell a notebook from a terminal by the
+    built-in ``get_ipython``, which IPython provides only while a cell runs."""
     ORIGINALS.muted = {"stdout": sys.stdout, "stderr": sys.stderr, "stdin": sys.stdin}
     try:
         with _silent(sys.stdout) as out, _silent(sys.stderr) as err, contextlib.redirect_stdout(out), contextlib.redirect_stderr(err):
-            yield
+            with shell.builtin_trap:
+                yield
     finally:
         ORIGINALS.muted = {}
 

@@ -46,7 +46,7 @@ def _describe(tensor: Any) -> tuple[Any, ...]:
     if size and not storage.data_ptr():
         return ()  # autograd has zeros without memory
     is_of_host = not HOMES.noted or HOMES.of(storage) is None
-    is_own = holders in _PRIVATE and size < BUFFER_MIN and is_of_host
+    is_own = holders in _PRIVATE and size < BUFFER_MIN and is_of_host and not storage.is_shared()
     has_witnesses = structs.IS_KNOWN and tensor.ndim <= structs.MOST_AXES and (base is None or base.ndim <= structs.MOST_AXES)
     if is_own and not structs.has_own_memory(storage):
         lender = structs.lender_of(storage)
