@@ -108,6 +108,7 @@ class Manifest:
 
     def restore(self, child: Child) -> list[dict[str, Any]]:
         """Build a fresh process from the whole manifest."""
+        self._followed[child.host] = len(self._frames)
         return child.apply(*self.rebuild())
 
     def merge(self, header: dict[str, Any], inline: bytes, host: str, cell: int) -> tuple[dict[str, Any], bytes]:

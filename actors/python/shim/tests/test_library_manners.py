@@ -85,5 +85,6 @@ def test_a_recent_kind_pins_its_objects_beside_older_nodes(monkeypatch: pytest.M
 
 def test_an_import_in_another_process_knows_that_it_is_in_a_notebook(tmp_path: Path) -> None:
     source = "import builtins\nSEEN = [hasattr(builtins, it) for it in ('get_ipython', 'exit', 'display')]"
+    source += "\nfrom getpass import getpass\nSEEN += [getattr(it, '__self__', 0) is get_ipython().kernel for it in (input, getpass)]"
     shown = "print(lib.SEEN); pd.DataFrame([range(1000, 1019)])"
     check_beside_plain([with_library(tmp_path, source), "import pandas as pd", MOVE, shown, CRASH, shown])

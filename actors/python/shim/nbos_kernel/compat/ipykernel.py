@@ -2,6 +2,12 @@
 
 from __future__ import annotations
 
+import builtins
+import contextlib
+import getpass
+from collections.abc import Iterator
+from typing import Any
+
 import ipykernel.kernelapp
 
 from nbos_kernel.compat.library import Library
@@ -19,8 +25,22 @@ LIBRARY = Library(
         "ipykernel.kernelapp": "IPKernelApp._bind_socket",
         "ipykernel.kernelbase": "Kernel._execute_sleep" if IS_KNOWN else "",
     },
-    unchecked="_events _fid _main_to_shell_channel _original_stdstream_copy _pipe_port "
+    unchecked="_allow_stdin _events _fid _main_to_shell_channel _original_stdstream_copy _pipe_port "
     f"_reply_subshell_for _shell_channel_to_main _should_watch {'' if IS_KNOWN else _OF_OUTPUTS + ' _accepts_parameters'}",
     files="run/app.py run/comm_routes.py run/lean.py run/outputs.py",
 )
 LIBRARY.require()
+
+
+@contextlib.contextmanager
+def prompts_of(kernel: Any) -> Iterator[None]:
+    """The prompts are the kernel's, as in a cell. They raise meanwhile, because nobody would answer."""
+    if kernel is None:
+        yield
+        return
+    before = builtins.input, getpass.getpass, kernel._allow_stdin
+    builtins.input, getpass.getpass, kernel._allow_stdin = kernel.raw_input, kernel.getpass, False
+    try:
+        yield
+    finally:
+        builtins.input, getpass.getpass, kernel._allow_stdin = before

@@ -14,6 +14,7 @@ from typing import Any
 from ipykernel.iostream import OutStream
 
 from nbos_kernel.compat import stdlib
+from nbos_kernel.compat.ipykernel import prompts_of
 from nbos_kernel.graph import checkout, work
 from nbos_kernel.graph.groups import (
     CLASS_PREFIX,
@@ -482,12 +483,12 @@ class Apply:
 
 @contextlib.contextmanager
 def _as_silent_cell(shell: Any) -> Iterator[None]:
-    """Imports and constructors may print, and a standby has no cell to show it in. They also tell a notebook from a terminal by the
-    built-in ``get_ipython``, which IPython provides only while a cell runs."""
+    """Imports and constructors may print, and a standby has no cell to show it in. They also look for the built-in ``get_ipython``,
+    and keep ``input`` and ``getpass``. These are the notebook's only while a cell runs."""
     ORIGINALS.muted = {"stdout": sys.stdout, "stderr": sys.stderr, "stdin": sys.stdin}
     try:
         with _silent(sys.stdout) as out, _silent(sys.stderr) as err, contextlib.redirect_stdout(out), contextlib.redirect_stderr(err):
-            with shell.builtin_trap:
+            with shell.builtin_trap, prompts_of(getattr(shell, "kernel", None)):
                 yield
     finally:
         ORIGINALS.muted = {}

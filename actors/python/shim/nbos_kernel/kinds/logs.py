@@ -23,19 +23,18 @@ from nbos_kernel.objects.digests import Named, attributes
 from nbos_kernel.objects.kind import Found, Kind, Sharing, full_name
 from nbos_kernel.objects.originals import ORIGINALS
 from nbos_kernel.objects.pins import Placeholder
-from nbos_kernel.settings.modules import TRACKED, is_made_here
+from nbos_kernel.settings.modules import below_installation, is_made_here
 from nbos_kernel.settings.places import PLACE_PREFIX, Scope
 from nbos_kernel.settings.setting import Setting
 from nbos_kernel.stored import stored
 
 MEMBER = PLACE_PREFIX + "logging"
-# Calls that set up logging. Handlers that appear without one belong to the library that made the logger.
+# Calls that set up logging.
 _SET_UP = frozenset(
     "logging addHandler removeHandler addFilter removeFilter basicConfig dictConfig fileConfig setLevel getLogger "
     "getChild disable propagate disabled handlers filters captureWarnings addLevelName logger log".split()
 )
-_SETS = frozenset("setLevel propagate disabled basicConfig dictConfig fileConfig".split())
-_ATTACHES = frozenset("addHandler addFilter handlers filters basicConfig dictConfig fileConfig".split())
+_SETS = frozenset("setLevel propagate disabled addHandler addFilter handlers filters basicConfig dictConfig fileConfig".split())
 _KNOWN = frozenset("name level parent propagate handlers disabled filters manager _cache".split())
 _FRESH = (logging.NOTSET, True, False, (), ())
 # These loaded handlers have no file yet. Each has its stored path, and whether the original had it open.
@@ -53,17 +52,24 @@ class Logging(Setting):
         # The loggers of modules as their imports have left them. The same cell may then call the library's `set_verbosity`.
         self._imported: dict[str, Entry] = {}
         self._packages: set[str] = set()
+        # By module, the number of loggers when its import began.
+        self._counts: dict[str, int] = {}
 
     def ready(self) -> None:
         self._base = {name: _entry(logger) for name, logger in _loggers()}
         self._levels = dict(logging._levelToName)
-        stdlib.around_imports(lambda _: None, self._note_imported)
+        stdlib.around_imports(self._count_before, self._note_imported)
+
+    def _count_before(self, module: str) -> None:
+        self._counts[module] = len(logging.root.manager.loggerDict)
 
     def _note_imported(self, module: str) -> None:
         """A package may change the loggers of its modules until its own import ends, and make one in a module that it imports later."""
         package, known = module.partition(".")[0], logging.root.manager.loggerDict
-        if package not in sys.modules or is_being_imported(sys.modules[package]):
+        count = self._counts.pop(module, len(known))
+        if is_being_imported(sys.modules.get(package)) or not _is_of_library(module):
             return
+        self._imported |= {name: _entry(it) for name, it in list(known.items())[count:] if isinstance(it, logging.Logger)}
         below = [] if package in self._packages else [it for it in list(known) if it.startswith(package + ".")]
         self._packages.add(package)
         for name in (module, package, *below):
@@ -82,13 +88,9 @@ class Logging(Setting):
             entry = _entry(logger)
             base = self._base.get(name)
             if base is None:
-                # A library that makes its logger with a handler does so in every process.
-                home = sys.modules.get(name.partition(".")[0])
-                library = isinstance(home, ModuleType) and TRACKED.identity(home) is None
-                base = self._base[name] = (
-                    *(_FRESH if not scope.names.isdisjoint(_SETS) else self._imported.get(name, entry))[:3],
-                    *(_FRESH if not library and not scope.names.isdisjoint(_ATTACHES) else entry)[3:],
-                )
+                # A library that makes its logger at its first use does so in every process.
+                is_lazy = _is_of_library(name.partition(".")[0]) and scope.names.isdisjoint(_SETS)
+                base = self._base[name] = self._imported.get(name, entry if is_lazy else _FRESH)
             is_own = type(logger) is not logging.Logger and is_made_here(type(logger))
             if entry != base or is_own or not stored_names.isdisjoint(vars(logger)):
                 entries.append(
@@ -141,6 +143,14 @@ class Logging(Setting):
 def _loggers() -> list[tuple[str, logging.Logger]]:
     known = logging.root.manager.loggerDict
     return [("", logging.root), *((name, it) for name, it in list(known.items()) if isinstance(it, logging.Logger))]
+
+
+def _is_of_library(name: str) -> bool:
+    """Whether this module is installed, so that each process imports it. The user's modules travel by value."""
+    home = sys.modules.get(name)
+    own = vars(home) if isinstance(home, ModuleType) else {}
+    file = own.get("__file__")
+    return below_installation(file) if type(file) is str else own.get("__spec__") is not None
 
 
 def _entry(logger: logging.Logger) -> Entry:

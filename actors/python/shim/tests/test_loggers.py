@@ -1,0 +1,26 @@
+"""A logger keeps its set-up in another process, also if one cell has both made it and set it up."""
+
+import pytest
+from beside import CRASH, MOVE, check_beside_plain, with_library
+
+LIBRARY = """
+import logging, sys
+def to_screen(name):
+    logging.getLogger(name).addHandler(logging.StreamHandler(sys.stdout))
+    logging.getLogger(name).setLevel(10)
+to_screen("lib"), to_screen("OtherName")
+"""
+OWN = "import logging, sys; log = logging.getLogger(__name__); log.addHandler(logging.StreamHandler(sys.stdout)); log.setLevel(10)"
+ADDED = "logging.getLogger(name).addHandler(logging.StreamHandler(sys.stdout)); logging.getLogger(name).addFilter(logging.Filter())"
+NAMES = ["__main__", "__main__.part", "json", "app", "lib", "lib.part", "OtherName", "mine"]
+SHOWN = f"for it in map(logging.getLogger, {NAMES}): it.error(it.name); print(it.level, it.handlers, len(it.filters))"
+CELLS = {
+    "by the cell": f"for name in {NAMES}: {ADDED}",
+    "by a library": "for name in (__name__, 'app', 'lib', 'OtherName'): lib.to_screen(name)",
+    "by imports": f"print({OWN!r}, file=open('mine.py', 'w'), flush=True); import mine",
+}
+
+
+@pytest.mark.parametrize("way", CELLS)
+def test_each_handler_is_there_once(tmp_path, way):
+    check_beside_plain([f"{with_library(tmp_path, LIBRARY)}, logging\n{CELLS[way]}", CRASH, SHOWN, MOVE, SHOWN])
