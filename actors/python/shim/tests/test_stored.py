@@ -19,6 +19,7 @@ def test_a_released_name_is_found_and_written(name: str) -> None:
     module, attribute = f"nbos_kernel.{name}".rsplit(".", 1)
     found = pickle.Unpickler(io.BytesIO()).find_class(module, attribute)
     assert callable(found)
-    if name != "shell.ZMQInteractiveShell":  # the older of its two names is written
-        assert (found.__module__, found.__qualname__) == (module, attribute)
+    # The shell's class is written under ipykernel's name, which each version finds.
+    written = "ipykernel.zmqshell" if attribute == "ZMQInteractiveShell" else module
+    assert (found.__module__, found.__qualname__) == (written, attribute)
     assert pickle.loads(pickle.dumps(found)) is found

@@ -10,6 +10,7 @@ import ast
 from collections.abc import Callable, Iterable
 
 from nbos_kernel.graph import static
+from nbos_kernel.internal.objects import parsing
 
 # Attributes of a tensor that lead to no history.
 _VALUES = frozenset("item tolist numpy detach data shape size dim ndim numel dtype device argmax argmin argsort requires_grad".split())
@@ -33,7 +34,7 @@ class _Uses(ast.NodeVisitor):
         self._set: set[str] = set()
 
     def source(self, text: str) -> None:
-        self.visit(ast.parse(self._transform(text)))
+        self.visit(parsing.parsed(self._transform(text)))
 
     def visit_Name(self, node: ast.Name) -> None:
         if not isinstance(node.ctx, ast.Load):

@@ -391,9 +391,11 @@ def _constructed(cls: Any, reduced: tuple[Any, ...]) -> Any:
                 _takes(cls.__new__, reduced[1])
                 _PROVEN.add(cls)
             except TypeError:
-                if len(reduced[1]) > 1 or not layouts.is_only_attributes(cls):
+                # A class that derives from a text or a number inherits the arguments of that base.
+                base = getattr(getattr(cls, "__getnewargs__", None), "__objclass__", object)
+                if base is object and (len(reduced[1]) > 1 or not layouts.is_only_attributes(cls)):
                     raise
-                reduced = (instances.instance, (cls, object), *reduced[2:])
+                reduced = (instances.instance, (cls, base, *reduced[1][1:]), *reduced[2:])
         else:
             _PROVEN.add(cls)
     if defines(cls, "__getattr__") and len(reduced) > 2 and reduced[2] is not None and not defines(cls, "__setstate__"):

@@ -37,6 +37,7 @@ from IPython.core.inputtransformer2 import TransformerManager
 from nbos_kernel.graph import static
 from nbos_kernel.graph.session import Session
 from nbos_kernel.internal.graph.chores import Chores
+from nbos_kernel.internal.objects import parsing
 from nbos_kernel.internal.objects.catalog import Trait, libraries_with
 from nbos_kernel.objects.classify import ATOMS, is_loose, is_notebook_class
 from nbos_kernel.objects.kind import known
@@ -477,9 +478,9 @@ def _codes(source: str, namespace: dict[str, Any], is_gated: bool) -> Iterator[t
     sources = [source]
     while sources:
         magics = _Magics()
-        tree = ast.parse(TransformerManager().transform_cell(sources.pop()))
+        tree = parsing.parsed(TransformerManager().transform_cell(sources.pop()))
         tree = magics.visit(Chores(namespace, tree, is_gated=is_gated).visit(tree))
-        yield compile(tree, "<nbos>", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT, dont_inherit=True)
+        yield parsing.compiled(tree)
         sources += magics.sources
 
 

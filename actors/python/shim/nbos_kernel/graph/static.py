@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from types import CodeType
 from typing import Any
 
+from nbos_kernel.internal.objects import parsing
 from nbos_kernel.objects.bytecode import BY_DATA, code_names, code_stores
 
 # Attributes and modules through which code reaches variables that it does not name.
@@ -51,7 +52,7 @@ class Plan:
 def analyse(nodes: list[ast.stmt], transform: Any, plan: Plan) -> None:
     """Add what a list of statements may touch. `transform` is IPython's cell transformer, for
     the code inside magics."""
-    code = compile(ast.Module(list(nodes), []), "<nbos>", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT, dont_inherit=True)
+    code = parsing.compiled(ast.Module(list(nodes), []))
     names: set[str] = set()
     code_names(code, names)
     plan.names |= names
@@ -71,7 +72,7 @@ def analyse(nodes: list[ast.stmt], transform: Any, plan: Plan) -> None:
 def add_source(source: str, transform: Any, plan: Plan) -> None:
     """Add what a piece of source may touch."""
     try:
-        analyse(ast.parse(transform(source)).body, transform, plan)
+        analyse(parsing.parsed(transform(source)).body, transform, plan)
     except (SyntaxError, ValueError):
         plan.everything = True
 

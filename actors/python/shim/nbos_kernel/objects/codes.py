@@ -30,6 +30,7 @@ from typing import Any
 from IPython.core.inputtransformer2 import TransformerManager
 
 from nbos_kernel.compat import cloudpickle, stdlib
+from nbos_kernel.internal.objects import parsing
 
 # The version that byte code is for. Each minor version has another one.
 MARK = int.from_bytes(importlib.util.MAGIC_NUMBER[:2], "little")
@@ -339,7 +340,7 @@ def _likely(name: str) -> list[str]:
 
 def _quoted(source: str) -> list[str]:
     try:
-        return [it.value for it in ast.walk(ast.parse(source)) if isinstance(it, ast.Constant) and isinstance(it.value, str)]
+        return [it.value for it in ast.walk(parsing.parsed(source)) if isinstance(it, ast.Constant) and isinstance(it.value, str)]
     except (SyntaxError, ValueError, RecursionError, MemoryError):
         return []
 

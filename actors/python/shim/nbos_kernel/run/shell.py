@@ -70,6 +70,11 @@ class ZMQInteractiveShell(zmqshell.ZMQInteractiveShell):
         return kind, error, _without_own(traceback)
 
 
+# Programs also look for "zmqshell" in the text of the shell's type, or compare that type with ipykernel's.
+ZMQInteractiveShell.__module__ = zmqshell.__name__
+vars(zmqshell)["ZMQInteractiveShell"] = ZMQInteractiveShell
+
+
 def _trim(error: BaseException | None) -> None:
     """Of an error and of those that led to it."""
     seen: set[int] = set()

@@ -12,6 +12,7 @@ import sys
 from types import FrameType
 from typing import Any
 
+from nbos_kernel.internal.objects import parsing
 from nbos_kernel.saves.points import Cell
 
 _TIMED = re.compile(r"\s*%%time[ \t]*\n")
@@ -32,7 +33,7 @@ class Rest:
             raise Obstacle("its code is run by a magic or by `exec`")
         self.frame = frames[0]
         try:
-            statements = ast.parse(cell.shell.transform_cell(cell.code[timed.end() if timed else 0 :])).body
+            statements = parsing.parsed(cell.shell.transform_cell(cell.code[timed.end() if timed else 0 :])).body
         except (SyntaxError, ValueError) as error:
             raise Obstacle(f"its code cannot be read: {error}") from None
         found = [at for at, it in enumerate(statements) if it.lineno <= self.frame.f_lineno <= (it.end_lineno or it.lineno)]

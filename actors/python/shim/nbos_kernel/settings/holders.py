@@ -232,7 +232,7 @@ def is_plain(value: Any) -> bool:
         elif is_a(it, type, FunctionType):
             if is_made_here(it) or path_of(it) is None:
                 return False
-        elif type(it) not in ATOMS and not (is_a(it, enum.Enum, pathlib.PurePath) and not is_made_here(type(it))):
+        elif type(it) not in ATOMS and not (is_a(it, enum.Enum, pathlib.PurePath, str) and not is_made_here(type(it))):
             return False
     return True
 

@@ -1,10 +1,14 @@
-"""``sys.modules``: names that the notebook blocked with None, installed modules that it took out."""
+"""``sys.modules``: names that the notebook blocked with None or gave to another object, and installed modules that it took out."""
 
 from __future__ import annotations
 
 import sys
+from types import ModuleType
 from typing import Any
 
+from nbos_kernel.objects.classify import is_a
+from nbos_kernel.objects.rebuild import Context
+from nbos_kernel.settings.modules import is_own_module
 from nbos_kernel.settings.places import PLACE_PREFIX, Scope
 from nbos_kernel.settings.setting import Setting
 
@@ -14,26 +18,45 @@ class ModuleTable(Setting):
     calls = frozenset({"modules"})
 
     def __init__(self) -> None:
-        self._seen: set[str] = set()
+        self._seen: dict[str, Any] = {}
+        # By name, what the table had before the notebook put an object there.
+        self._replaced: dict[str, Any] = {}
 
     def before(self, scope: Scope) -> None:
         if scope.reaches(self.calls):
-            self._seen = set(sys.modules)
+            self._seen = dict(sys.modules)
 
     def read(self) -> tuple[Any, ...]:
         gone = {name for name in self._seen if name not in sys.modules} | {name for name, there in self._now if not there}
         blocked = [name for name, it in list(sys.modules.items()) if it is None]
-        return (*((name, False) for name in sorted(gone) if name not in sys.modules), *((name, None) for name in blocked))
+        self._replaced = {name: it for name, it in self._replaced.items() if _stands_in(name, it)}
+        others = [(name, (sys.modules[name],)) for name in self._replaced]
+        return (*((name, False) for name in sorted(gone) if name not in sys.modules), *((name, None) for name in blocked), *others)
 
     def look(self, scope: Scope) -> None:
+        if "modules" in scope.names and not Context.has_older_nodes:
+            # Libraries make aliases too, but do so in every process.
+            self._replaced = {name: self._seen.get(name) for name in sorted(scope.texts)} | self._replaced
         if self._now or scope.reaches(self.calls):
             self._now = self.read()
 
     def write(self, value: tuple[Any, ...]) -> None:
+        while self._replaced:
+            name, sys.modules[name] = self._replaced.popitem()
         for name in [name for name, it in list(sys.modules.items()) if it is None and (name, None) not in value]:
             del sys.modules[name]
         for name, there in value:
             if there is None:
                 sys.modules[name] = None  # type: ignore[assignment]
-            else:
+            elif not there:
                 sys.modules.pop(name, None)
+            else:
+                self._replaced[name], sys.modules[name] = sys.modules.get(name), there[0]
+
+
+def _stands_in(name: str, before: Any) -> bool:
+    """Whether the entry is new, and neither the module of that name nor one of the user, which travels with its names."""
+    it = sys.modules.get(name)
+    if it is None or it is before:
+        return False
+    return not (is_a(it, ModuleType) and (vars(it).get("__name__") == name or is_own_module(name, it)))

@@ -23,6 +23,7 @@ import types
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from nbos_kernel.internal.objects import parsing
 from nbos_kernel.objects.bytecode import code_stores
 from nbos_kernel.objects.classify import defines, is_a, is_notebook_class
 from nbos_kernel.objects.originals import MISSING, ORIGINALS, owner_of
@@ -412,7 +413,7 @@ def _set(owner: Any, name: str, value: Any) -> None:
 def _set_in(text: str, space: dict[str, Any]) -> Iterator[tuple[int, str]]:
     """The attributes of modules, classes and other objects that a cell sets by their names (``np.float = float``)."""
     try:
-        tree = ast.parse(text)
+        tree = parsing.parsed(text)
     except (SyntaxError, ValueError):
         return
     for node in ast.walk(tree):

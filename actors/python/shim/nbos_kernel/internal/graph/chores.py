@@ -18,6 +18,7 @@ from typing import Any
 from nbos_kernel.graph.static import is_shell
 from nbos_kernel.internal.gpu.gate import LOOKS, PLACES
 from nbos_kernel.internal.graph import commands
+from nbos_kernel.internal.objects import parsing
 from nbos_kernel.objects.classify import is_a
 
 _UNKNOWN = object()
@@ -84,7 +85,7 @@ class Chores(ast.NodeTransformer):
             return commands.is_plain(self._expanded(command))
         match _magic(node):
             case [name, topic] if name in _HELP:
-                return all(map(str.isidentifier, topic.split("."))) and self._has_plain_help(ast.parse(topic, mode="eval").body)
+                return all(map(str.isidentifier, topic.split("."))) and self._has_plain_help(parsing.parsed(topic, mode="eval").body)
             case ["load_ext" | "reload_ext", "autoreload"] | ["autoreload", _]:
                 return True
             case ["whos", _]:
@@ -110,7 +111,7 @@ class Chores(ast.NodeTransformer):
 
         def text(found: re.Match[str]) -> str:
             try:
-                node = ast.parse((found[1] or found[2]).strip(), mode="eval").body
+                node = parsing.parsed((found[1] or found[2]).strip(), mode="eval").body
             except SyntaxError:
                 return found[0]
             if isinstance(node, ast.Name) and node.id not in self._namespace and node.id not in self._assigned:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 import dis
 import functools
 import gc
@@ -15,6 +14,7 @@ from contextlib import suppress
 from types import BuiltinFunctionType, CellType, CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, NamedTuple
 
+from nbos_kernel.internal.objects import parsing
 from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.settings import holders, statements
 from nbos_kernel.settings.modules import TRACKED, is_own_module
@@ -82,7 +82,7 @@ class OwnCode:
         if not {"run_cell_magic", "run_line_magic"}.isdisjoint(code.co_names):
             for text in [it for it in code.co_consts if type(it) is str]:
                 with suppress(SyntaxError, ValueError):
-                    codes.append(compile(text, "<nbos>", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT, dont_inherit=True))
+                    codes.append(parsing.compiled(text))
         return self.extend([Piece(it, space) for it in codes])
 
     def extend(self, roots: list[Piece]) -> list[Piece]:

@@ -1,0 +1,27 @@
+"""Reads the user's code for an analysis. IPython shows the compiler's warnings when that code runs, so none is shown here."""
+
+from __future__ import annotations
+
+import ast
+import re
+import warnings
+from contextlib import suppress
+from typing import Any
+
+_FILE = "<nbos>"
+_FILTER = "ignore", None, Warning, re.compile(_FILE), 0
+
+
+def compiled(source: str | ast.Module, mode: str = "exec", flags: int = ast.PyCF_ALLOW_TOP_LEVEL_AWAIT) -> Any:
+    """``catch_warnings`` would silence other threads, and make Python forget which warnings it has shown."""
+    filters: Any = warnings.filters
+    filters.insert(0, _FILTER)
+    try:
+        return compile(source, _FILE, mode, flags, dont_inherit=True)
+    finally:
+        with suppress(ValueError):  # another thread may have reset the filters
+            filters.remove(_FILTER)
+
+
+def parsed(source: str, mode: str = "exec") -> Any:
+    return compiled(source, mode, ast.PyCF_ONLY_AST)

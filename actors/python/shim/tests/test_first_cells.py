@@ -1,0 +1,64 @@
+"""The idioms with which notebooks begin behave as in a plain kernel, also in another process."""
+
+import re
+
+import pytest
+from beside import CRASH, MOVE, check_beside_plain, with_library
+from moving import moving
+from stock import StockKernel
+
+# Each has a first cell, and one that shows its effect.
+IDIOMS = {
+    "type of the shell": (
+        "from ipykernel.zmqshell import ZMQInteractiveShell; cls = type(get_ipython())",
+        "print(cls, cls is ZMQInteractiveShell is type(get_ipython()))",
+    ),
+    "other names of modules": (
+        "import sys, json, csv, types; kept = sys.modules['missing'] = types.SimpleNamespace(n=1)\n"
+        "sys.modules['simplejson'] = sys.modules['csv'] = json; sys.modules.update({'json.old': json.decoder})\n"
+        "__import__('colorsys'); sys.modules['colours'] = sys.modules.pop('colorsys')",
+        "import simplejson, missing, colours, csv as now; from json.old import JSONDecoder\n"
+        "print(simplejson is now is json, missing is kept, colours.rgb_to_hsv(1, 0, 0), csv.__name__)",
+    ),
+    "a font that matplotlib has found": (
+        "import matplotlib.font_manager as fonts; fonts.fontManager.addfont(fonts.findfont('DejaVu Serif'))",
+        "len(fonts.fontManager.ttflist), fonts.fontManager.ttflist[-1].name",
+    ),
+}
+
+
+@pytest.mark.parametrize("name", IDIOMS)
+def test_an_idiom_survives(name):
+    first, shown = IDIOMS[name]
+    check_beside_plain([first, CRASH, shown, MOVE, shown])
+
+
+def test_a_name_of_a_module_can_be_taken_back():
+    given, taken = "import sys, json; sys.modules['other'] = json", "del sys.modules['other']"
+    check_beside_plain([given, MOVE, taken, MOVE, "'other' in sys.modules"])
+
+
+def test_texts_and_numbers_whose_constructors_want_more_are_copied(tmp_path):
+    body = "    def __new__(cls, value, unit): it = super().__new__(cls, value); it.unit = unit; return it\n"
+    library = "".join(f"class {it.title()}({it}):\n{body}" for it in ("str", "int", "float", "bytes"))
+    made = "x = [lib.Str('a', 1), lib.Int(2, [2]), lib.Float(3, 'm'), lib.Bytes(b'b', 4)]"
+    check_beside_plain([with_library(tmp_path, library), made, MOVE, CRASH, "[(type(it), it, it.unit) for it in x]"])
+
+
+def test_the_compiler_warns_as_often_as_in_a_plain_kernel(tmp_path):
+    cells = [
+        "x = 1; x is 1",
+        "import warnings; warnings.simplefilter('always')",
+        r"%time '\d'",
+        r"import wave; wave.x = '\d'",
+        "exec('x is 2')",
+    ]
+    plain = StockKernel(str(tmp_path))
+    try:
+        with moving() as session:
+            for cell in cells:
+                session.touches(cell)
+                ours, theirs = (re.findall(r"\w+Warning", run(cell).stderr) for run in (session.attempt, plain.execute))
+                assert ours == theirs, cell
+    finally:
+        plain.end()
