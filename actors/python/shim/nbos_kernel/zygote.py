@@ -95,7 +95,7 @@ def _become(order: dict[str, Any]) -> None:
     os.close(log)
     move(order["env"], order["cwd"])
     # As `python -m nbos_kernel` has them.
-    sys.argv[:] = [os.path.join(os.path.dirname(__file__), "__main__.py"), *order["argv"]]
+    sys.argv[1:] = order["argv"]
     sys.orig_argv[:] = [sys.executable, "-m", "nbos_kernel", *order["argv"]]
     stdlib.count_log_times_from(time.time())
     multiprocessing = sys.modules.get("multiprocessing.process")

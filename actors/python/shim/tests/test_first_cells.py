@@ -13,6 +13,10 @@ IDIOMS = {
         "from ipykernel.zmqshell import ZMQInteractiveShell; cls = type(get_ipython())",
         "print(cls, cls is ZMQInteractiveShell is type(get_ipython()))",
     ),
+    "arguments": (
+        "import argparse, sys; parser = argparse.ArgumentParser(); parser.add_argument('-f'); parser.add_argument('--side', default=3);",
+        "print(parser.parse_args().side, parser.prog, get_ipython().config['IPKernelApp']['connection_file'][-5:])",
+    ),
     "other names of modules": (
         "import sys, json, csv, types; kept = sys.modules['missing'] = types.SimpleNamespace(n=1)\n"
         "sys.modules['simplejson'] = sys.modules['csv'] = json; sys.modules.update({'json.old': json.decoder})\n"
