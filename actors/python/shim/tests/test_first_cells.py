@@ -17,6 +17,11 @@ IDIOMS = {
         "import argparse, sys; parser = argparse.ArgumentParser(); parser.add_argument('-f'); parser.add_argument('--side', default=3);",
         "print(parser.parse_args().side, parser.prog, get_ipython().config['IPKernelApp']['connection_file'][-5:])",
     ),
+    # IPython leaves a cell with a magic and the word "paste" out of its history.
+    "a patch beside its import": (
+        "import doctest, unittest\n%precision 3\nunittest.TestCase.maxDiff = None; palette = 'pastel'",
+        "print(unittest.TestCase.maxDiff)",
+    ),
     "other names of modules": (
         "import sys, json, csv, types; kept = sys.modules['missing'] = types.SimpleNamespace(n=1)\n"
         "sys.modules['simplejson'] = sys.modules['csv'] = json; sys.modules.update({'json.old': json.decoder})\n"

@@ -93,6 +93,14 @@ def test_a_cell_on_the_frame_reads_no_figure(tmp_path):
         assert "figure" in session.run("g.ax.get_title();", "print(open('pickled').read())")
 
 
+def test_a_figure_in_an_output_is_read_once_when_its_names_get_other_values(tmp_path):
+    with moving(NBOS_CHECK="off") as session:
+        session.run(with_library(tmp_path, LIBRARY + GRIDS), "fig = lib.Figure(); ax = fig.subplots(); ax.plot([1, 2])")
+        assert session.run("open('pickled', 'w').close(); fig = ax = None", "print(open('pickled').read())") == "figure"
+        session.crash()
+        assert session.run("print(Out[2][0].get_ydata())") == "[1 2]"
+
+
 @pytest.mark.heavy
 def test_a_pin_inside_a_figure_has_the_name_of_its_variable(tmp_path):
     with moving() as session:

@@ -84,6 +84,7 @@ class Tables(Setting):
             if home not in sys.modules and home.partition(".")[0] in sys.stdlib_module_names and home.rpartition(".")[2] in scope.names:
                 importlib.import_module(home)
                 self._note_known(home)
+                self._patches.before(scope)
         self._note_named(scope)
 
     def _note_named(self, scope: Scope) -> None:

@@ -144,7 +144,7 @@ class Finder:
         return Island({key: OwnRef(self._entries[key][0]) for key in keys}, facts, tokens)
 
     def of(self, members: tuple[str, ...]) -> tuple[Facts, Routes | None]:
-        """The facts of a new group. It gets routes if it is likely to change while an island does not."""
+        """The facts of a new group. Even one island is worth routes, because ``fig`` soon gets the next figure while ``Out`` keeps it."""
         walker, whole = self._walker, self._routes
         parts = {it: walker.facts[it] for it in members}
         parts |= {name: it for name, it in whole.parts.items() if walker.find(name) == walker.find(members[0])}
@@ -154,11 +154,8 @@ class Finder:
         # Other bytes for an object that is pinned elsewhere would count as a change of it.
         if not islands or facts.stand_ins:
             return facts, None
-        routes = Routes(parts, {it: whole.leads_to.get(it, set()) for it in parts}, islands, [it for it in members if not is_variable(it)])
-        is_worth = len(islands) > 1 or any(routes.reached([it]).isdisjoint(islands) for it in members)
-        # ``fig`` and ``ax`` often get the next figure while ``axes`` keeps the last one.
-        is_worth |= len(members) > 1 and len(facts.tokens) > 10 * _SMALLEST
-        return facts, routes if is_worth else None
+        leads_to = {it: whole.leads_to.get(it, set()) for it in parts}
+        return facts, Routes(parts, leads_to, islands, [it for it in members if not is_variable(it)])
 
 
 def dump(session: Session, group: Group, context: Context, whole: Callable[[], Payload]) -> Payload:
