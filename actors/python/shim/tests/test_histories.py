@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
+from beside import CRASH, MOVE, check_beside_plain
 from IPython.core.inputtransformer2 import TransformerManager
 from moving import Moving, moving
 
@@ -106,3 +107,17 @@ def test_a_history_that_ended_with_its_process_is_not_listed(session: Moving) ->
     assert session.run("loss") == shown and session.pinned() == []
     refused = session.attempt("loss.backward()")
     assert "NB0908" in refused.evalue and "ended with its Python process" in refused.evalue
+
+
+def test_a_retained_gradient_travels() -> None:
+    pytest.importorskip("torch")
+    made = "import torch; w = torch.ones(2, requires_grad=True); h = w * w; v = h[:1]; many = [w.exp() for _ in range(1500)]"
+    run = "for it in (h, v, many[7]): it.retain_grad()\n(v * h * sum(many)).sum().backward(); kept = h.grad"
+    shown = "kept += 1; print(h.grad, v.grad, many[7].grad, h.retains_grad, many[8].retains_grad)"
+    check_beside_plain([f"{made}\n{run}", CRASH, shown, MOVE, shown])
+
+
+def test_a_backward_pass_fills_the_retained_gradient_of_a_tensor_that_it_does_not_name(both: Moving) -> None:
+    both.run("import torch; mid = torch.ones(2, requires_grad=True) + 1; mid.retain_grad(); end = (mid * mid).sum()", "end.backward()")
+    both.crash()
+    assert both.run("print(mid.grad); del mid, end") == "tensor([4., 4.])"

@@ -56,6 +56,8 @@ def test_aliases_and_unusual_tensors_come_back_as_they_were(notebook: Notebook) 
             "base *= 2; print(only, none, odd, array)",
             "w = torch.ones(5, device='cuda', requires_grad=True); h = w * 2; h[1:].exp_(); loss = h.sum().cpu(); del h",
             "loss.backward(); print(w.grad)",
+            "h = w * w; h.retain_grad(); (h * h).sum().backward()",
+            "print(h.grad); del h",
             "a, b = torch.ones(1, device='cuda'), torch.zeros(2, device='cuda'); layer = torch.nn.Linear(1, 1)",
             "torch.utils.swap_tensors(a, b); import gc; gc.collect(); layer.bias.data = b; late = a[1:]; gc.collect(); None",
             "print(a, b, late, layer.bias)",

@@ -115,7 +115,7 @@ class Tensor(Kind):
         return tensors.make, (cls, *layout, tensor.requires_grad), state or None, None, None, tensors.set_attributes
 
     def digest(self, tensor: Any) -> Found:
-        below: list[Child] = [(".grad", tensor.grad)] if tensor.is_leaf else []
+        below: list[Child] = [(".grad", tensor.grad)] if tensor.is_leaf or tensor.retains_grad else []
         if tensor.is_cuda and _is_dense(tensor) and not is_wrapper(tensor):
             tensor = on_host(tensor, real_class(type(tensor)))  # as the process that loads it has it
         about = f"{full_name(type(tensor))} {tensor.dtype} {tuple(tensor.shape)} {tensor.requires_grad} {tensor.device}"
@@ -140,7 +140,7 @@ class Tensor(Kind):
             search.doubt("is a tensor that calls functions")
         search.allows(torch.Tensor, _LOOKS, "is a tensor, and .{} may move it")
         search.leads_to(tensor.__dict__.values())
-        if tensor.is_leaf and tensor.grad is not None:
+        if _has_gradient(tensor):
             search.leads_to((tensor.grad,))
 
 
@@ -353,9 +353,14 @@ def _below(tensor: Any, passed: set[Any]) -> list[Any]:
         below.append(after)
     if tensor.grad_fn is not None:
         below += [] if tensor.grad_fn in passed or history.is_used_up(tensor.grad_fn) else history.leaves(tensor.grad_fn, passed)
-    elif tensor.grad is not None:
+    if _has_gradient(tensor):
         below.append(tensor.grad)
     return below
+
+
+def _has_gradient(tensor: Any) -> bool:
+    """torch warns if a computed tensor that retains none is asked for it."""
+    return (tensor.is_leaf or tensor.retains_grad) and tensor.grad is not None
 
 
 def _lender_of(asker: Walker | StatePickler, pointer: int, size: int) -> Any:
@@ -434,6 +439,8 @@ def _attributes(tensor: Any) -> dict[str, Any]:
     after = getattr(tensor, "_post_accumulate_grad_hooks", None) if not _is_spoiled(tensor) and tensor.is_leaf else None
     if after:
         state["after"] = after
+    if tensor.retains_grad and not _is_spoiled(tensor):
+        state["retained"] = tensor.grad
     return state
 
 

@@ -169,6 +169,11 @@ def set_attributes(tensor: Any, state: dict[str, Any] | None) -> None:
         tensor._post_accumulate_grad_hooks = state["after"]
     if "grad" in state:
         tensor.grad = state["grad"]
+    if "retained" in state:
+        tensor.retain_grad()
+        # The original may be here, and still on its GPU.
+        if state["retained"] is None or state["retained"].device == tensor.device:
+            tensor.grad = state["retained"]
 
 
 @stored("tensors.in_graph")

@@ -164,13 +164,17 @@ class Modules(Setting):
     def look(self, scope: Scope) -> None:
         """Find the notebook's modules among those that are new."""
         self._fresh = False
-        if len(sys.modules) == len(self._known) and not scope.reaches(_BY_NAME):
+        if len(sys.modules) == len(self._known) and not (scope.reaches(_BY_NAME) and self._is_rebound()):
             return
         for name, module in list(sys.modules.items()):
             if (name not in self._known or self._bound.get(name, id(module)) != id(module)) and is_own_module(name, module):
                 TRACKED.track(module)
                 self._fresh = True
         self._settle()
+
+    def _is_rebound(self) -> bool:
+        """Large libraries have thousands of modules, so no Python code runs for each."""
+        return list(sys.modules) != list(self._bound) or list(map(id, list(sys.modules.values()))) != list(self._bound.values())
 
     def hot(self, member: str, scope: Scope) -> bool:
         # A new submodule is an attribute of its package.

@@ -73,7 +73,7 @@ def _without_bases_of_arrays(sharing: list[Any]) -> list[Any]:
     does not know arrays, so it is a tensor that nothing refers to as far as it knows."""
     known = {id(it) for holder in gc.get_referrers(*sharing) if holder is not sharing for it in gc.get_referents(holder)}
     with suppress(RuntimeError):  # see _is_spoiled in kinds/torch.py
-        known |= {id(part) for it in sharing for part in (it._base, it.grad if it.is_leaf else None)}
+        known |= {id(part) for it in sharing for part in (it._base, it.grad if it.is_leaf or it.retains_grad else None)}
     return [it for it in sharing if id(it) in known or it.requires_grad or it.__class__ is not sys.modules["torch"].Tensor]
 
 
