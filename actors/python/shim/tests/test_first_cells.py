@@ -54,6 +54,17 @@ def test_texts_and_numbers_whose_constructors_want_more_are_copied(tmp_path):
     check_beside_plain([with_library(tmp_path, library), made, MOVE, CRASH, "[(type(it), it, it.unit) for it in x]"])
 
 
+def test_colour_maps_of_a_library_travel_only_once_the_notebook_changes_them(tmp_path):
+    library = "import matplotlib as m\nfor name in 'abc': m.colormaps.register(m.colors.ListedColormap(['red'], name))"
+    own = "maps = lib.m.colormaps; maps.unregister('a'); maps.unregister('b')\nfor it in 'bd': maps.register(maps['gray'], name=it)"
+    shown = "print([(it, lib.m.colormaps[it].N) for it in 'abcd' if it in lib.m.colormaps])"
+
+    def are_left_out(session):
+        assert "@place:registry:matplotlib.names" not in session.manifest.groups
+
+    check_beside_plain([with_library(tmp_path, library), MOVE, shown, are_left_out, own, MOVE, shown, CRASH, shown])
+
+
 def test_the_compiler_warns_as_often_as_in_a_plain_kernel(tmp_path):
     cells = [
         "x = 1; x is 1",

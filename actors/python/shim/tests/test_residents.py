@@ -56,8 +56,6 @@ def test_aliases_and_unusual_tensors_come_back_as_they_were(notebook: Notebook) 
             "base *= 2; print(only, none, odd, array)",
             "w = torch.ones(5, device='cuda', requires_grad=True); h = w * 2; h[1:].exp_(); loss = h.sum().cpu(); del h",
             "loss.backward(); print(w.grad)",
-            "h = w * w; h.retain_grad(); (h * h).sum().backward()",
-            "print(h.grad); del h",
             "a, b = torch.ones(1, device='cuda'), torch.zeros(2, device='cuda'); layer = torch.nn.Linear(1, 1)",
             "torch.utils.swap_tensors(a, b); import gc; gc.collect(); layer.bias.data = b; late = a[1:]; gc.collect(); None",
             "print(a, b, late, layer.bias)",
@@ -241,6 +239,14 @@ def test_a_cell_without_gpus_finds_arrived_tensors_in_host_memory(notebook: Note
     )
     assert notebook.show("mine += 1; view[2].item(), other[0].item(), view.is_cuda") == "(8.0, 4.0, True)"
     assert notebook.show("float(array[3])") == "7.0"
+
+
+@heavy
+def test_a_retained_gradient_arrives_on_the_gpu(notebook: Notebook) -> None:
+    notebook.show("import torch; w = torch.ones(2, device='cuda', requires_grad=True); h = w * w")
+    notebook.show("h.retain_grad(); (h * h).sum().backward()")
+    notebook.move()
+    assert notebook.show("h.grad, h.is_cuda") == "(tensor([2., 2.], device='cuda:0'), True)"
 
 
 @heavy

@@ -13,17 +13,17 @@ import sys
 import warnings
 import weakref
 from contextlib import suppress
-from types import ModuleType
 from typing import Any
 
 from nbos_kernel.compat import stdlib
 from nbos_kernel.compat.library import is_being_imported
 from nbos_kernel.internal.project import renames
+from nbos_kernel.internal.settings.imports import is_of_library
 from nbos_kernel.objects.digests import Named, attributes
 from nbos_kernel.objects.kind import Found, Kind, Sharing, full_name
 from nbos_kernel.objects.originals import ORIGINALS
 from nbos_kernel.objects.pins import Placeholder
-from nbos_kernel.settings.modules import below_installation, is_made_here
+from nbos_kernel.settings.modules import is_made_here
 from nbos_kernel.settings.places import PLACE_PREFIX, Scope
 from nbos_kernel.settings.setting import Setting
 from nbos_kernel.stored import stored
@@ -67,7 +67,7 @@ class Logging(Setting):
         """A package may change the loggers of its modules until its own import ends, and make one in a module that it imports later."""
         package, known = module.partition(".")[0], logging.root.manager.loggerDict
         count = self._counts.pop(module, len(known))
-        if is_being_imported(sys.modules.get(package)) or not _is_of_library(module):
+        if is_being_imported(sys.modules.get(package)) or not is_of_library(module):
             return
         self._imported |= {name: _entry(it) for name, it in list(known.items())[count:] if isinstance(it, logging.Logger)}
         below = [] if package in self._packages else [it for it in list(known) if it.startswith(package + ".")]
@@ -89,7 +89,7 @@ class Logging(Setting):
             base = self._base.get(name)
             if base is None:
                 # A library that makes its logger at its first use does so in every process.
-                is_lazy = _is_of_library(name.partition(".")[0]) and scope.names.isdisjoint(_SETS)
+                is_lazy = is_of_library(name.partition(".")[0]) and scope.names.isdisjoint(_SETS)
                 base = self._base[name] = self._imported.get(name, entry if is_lazy else _FRESH)
             is_own = type(logger) is not logging.Logger and is_made_here(type(logger))
             if entry != base or is_own or not stored_names.isdisjoint(vars(logger)):
@@ -143,14 +143,6 @@ class Logging(Setting):
 def _loggers() -> list[tuple[str, logging.Logger]]:
     known = logging.root.manager.loggerDict
     return [("", logging.root), *((name, it) for name, it in list(known.items()) if isinstance(it, logging.Logger))]
-
-
-def _is_of_library(name: str) -> bool:
-    """Whether this module is installed, so that each process imports it. The user's modules travel by value."""
-    home = sys.modules.get(name)
-    own = vars(home) if isinstance(home, ModuleType) else {}
-    file = own.get("__file__")
-    return below_installation(file) if type(file) is str else own.get("__spec__") is not None
 
 
 def _entry(logger: logging.Logger) -> Entry:

@@ -10,9 +10,12 @@ import warnings
 from collections.abc import Iterator
 from typing import Any
 
+from nbos_kernel.compat import stdlib
 from nbos_kernel.compat.library import is_being_imported
+from nbos_kernel.internal.settings.imports import is_of_library
 from nbos_kernel.objects.classify import is_notebook_class
 from nbos_kernel.objects.pins import Placeholder
+from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.settings.library import Library, equal
 from nbos_kernel.settings.places import PLACE_PREFIX, Scope
 
@@ -108,11 +111,28 @@ class MatplotlibNames(Library):
         }
     )
 
+    def __init__(self) -> None:
+        # The colour maps that imports of libraries have registered, as they do in every process. There may be hundreds.
+        self._imported: dict[str, Any] = {}
+        # By module, the number of maps when its import began.
+        self._counts: dict[str, int] = {}
+
+    def ready(self) -> None:
+        stdlib.around_imports(lambda module: self._counts.update({module: len(_maps())}), self._note_imported)
+
+    def _note_imported(self, module: str) -> None:
+        maps = _maps()
+        if (count := self._counts.pop(module, len(maps))) < len(maps) and is_of_library(module):
+            self._imported.update(list(maps.items())[count:])
+
     def differences(self, module: Any) -> tuple[Any, ...]:
         found: list[tuple[Any, ...]] = []
         maps = getattr(sys.modules.get("matplotlib.cm"), "_colormaps", None)
         if maps is not None:
-            found += [("map", name, maps._cmaps[name]) for name in maps._cmaps if name not in maps._builtin_cmaps]
+            # An older node would remove the maps that are not listed.
+            imported = {} if Context.has_older_nodes else self._imported
+            changed = [name for name in imported | maps._cmaps if imported.get(name) is not maps._cmaps.get(name)]
+            found += [("map", name, maps._cmaps.get(name)) for name in changed if name not in maps._builtin_cmaps]
         scales = getattr(sys.modules.get("matplotlib.scale"), "_scale_mapping", {})
         found += [("scale", name, cls) for name, cls in scales.items() if is_notebook_class(cls)]
         projections = getattr(sys.modules.get("matplotlib.projections"), "projection_registry", None)
@@ -146,7 +166,7 @@ class MatplotlibNames(Library):
         for kind, name, _ in self.differences(matplotlib):
             if (kind, name) not in wanted:
                 if kind == "map":
-                    matplotlib.colormaps._cmaps.pop(name, None)
+                    _set_map(name, self._imported.get(name))
                 elif kind == "scale":
                     matplotlib.scale._scale_mapping.pop(name, None)
                     getattr(matplotlib.scale, "_scale_has_axis_parameter", {}).pop(name, None)
@@ -162,7 +182,7 @@ class MatplotlibNames(Library):
                     matplotlib.units.registry.pop(name, None)
         for kind, name, it in value:
             if kind == "map":
-                matplotlib.colormaps._cmaps[name] = it
+                _set_map(name, it)
             elif kind == "scale":
                 with warnings.catch_warnings():
                     warnings.simplefilter("ignore")  # it was said where the notebook registered it
@@ -177,6 +197,18 @@ class MatplotlibNames(Library):
                 matplotlib.projections.register_projection(it)
             else:
                 matplotlib.units.registry[name] = it
+
+
+def _maps() -> dict[str, Any]:
+    registry = getattr(sys.modules.get("matplotlib.cm"), "__dict__", {}).get("_colormaps")
+    return getattr(registry, "_cmaps", {})
+
+
+def _set_map(name: str, it: Any) -> None:
+    if it is None:
+        _maps().pop(name, None)
+    else:
+        _maps()[name] = it
 
 
 def _named() -> Any:

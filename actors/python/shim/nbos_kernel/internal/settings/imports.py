@@ -9,7 +9,18 @@ import functools
 import sys
 from collections.abc import Callable
 from importlib.machinery import PathFinder
+from types import ModuleType
 from typing import Any
+
+from nbos_kernel.settings.modules import below_installation
+
+
+def is_of_library(name: str) -> bool:
+    """Whether this module is installed, so that each process imports it. The user's modules travel by value."""
+    home = sys.modules.get(name)
+    own = vars(home) if isinstance(home, ModuleType) else {}
+    file = own.get("__file__")
+    return below_installation(file) if type(file) is str else own.get("__spec__") is not None
 
 
 def after_import(name: str, then: Callable[[Any], None]) -> None:
