@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import importlib.util
 import sys
-import types
 from typing import Any
 
 from nbos_kernel.settings.magics import is_library_file, of_a_library
@@ -80,8 +79,8 @@ class Extensions(Setting):
     def _loaded_from(reloader: Any) -> dict[str, tuple[Any, Any]]:
         """When the files of the notebook's own modules were written, and their text, as of the last time it looked."""
         texts = getattr(getattr(reloader, "deduper_reloader", None), "source_by_modname", {})
-        loaded = ((name, sys.modules.get(name)) for name in reloader.modules_mtimes)
-        own = [name for name, it in loaded if isinstance(it, types.ModuleType) and TRACKED.identity(it) is not None]
+        tracked = set(map(id, TRACKED.by_id.values()))
+        own = [name for name in reloader.modules_mtimes if id(sys.modules.get(name)) in tracked] if tracked else []
         return {name: (reloader.modules_mtimes[name], texts.get(name)) for name in own}
 
     def _set_autoreload(self, value: Any) -> None:
