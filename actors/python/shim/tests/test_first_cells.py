@@ -42,8 +42,8 @@ def test_an_idiom_survives(name):
     check_beside_plain([first, CRASH, shown, MOVE, shown])
 
 
-def test_a_name_of_a_module_can_be_taken_back():
-    given, taken = "import sys, json; sys.modules['other'] = json", "del sys.modules['other']"
+def test_a_computed_name_of_a_module_can_be_taken_back():
+    given, taken = "import sys, json; sys.modules['rehto'[::-1]] = json", "del sys.modules['other']"
     check_beside_plain([given, MOVE, taken, MOVE, "'other' in sys.modules"])
 
 

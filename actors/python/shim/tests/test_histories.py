@@ -121,3 +121,10 @@ def test_a_backward_pass_fills_the_retained_gradient_of_a_tensor_that_it_does_no
     both.run("import torch; mid = torch.ones(2, requires_grad=True) + 1; mid.retain_grad(); end = (mid * mid).sum()", "end.backward()")
     both.crash()
     assert both.run("print(mid.grad); del mid, end") == "tensor([4., 4.])"
+
+
+def test_gradients_of_another_layout_or_type_travel() -> None:
+    pytest.importorskip("torch")
+    made = "import torch; a, b = torch.eye(2).to_sparse().requires_grad_(), torch.nn.Parameter(torch.ones(2)); b.grad_dtype = torch.float64"
+    shown = "(torch.sparse.sum(a) + b.sum()).backward(); print(a.grad.to_dense(), b.grad)"
+    check_beside_plain([made, shown, CRASH, shown, MOVE, shown])

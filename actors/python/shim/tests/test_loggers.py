@@ -17,6 +17,8 @@ SHOWN = f"for it in map(logging.getLogger, {NAMES}): it.error(it.name); print(it
 CELLS = {
     "by the cell": f"for name in {NAMES}: {ADDED}",
     "by a library": "for name in (__name__, 'app', 'lib', 'OtherName'): lib.to_screen(name)",
+    "a library's handler": "(logging.getLogger('lib').handlers[0].setFormatter(logging.Formatter('%(name)s!')), "
+    "logging.getLogger('OtherName').handlers[0].setLevel(50))",
     "by imports": f"print({OWN!r}, file=open('mine.py', 'w'), flush=True); import mine",
 }
 
@@ -24,3 +26,8 @@ CELLS = {
 @pytest.mark.parametrize("way", CELLS)
 def test_each_handler_is_there_once(tmp_path, way):
     check_beside_plain([f"{with_library(tmp_path, LIBRARY)}, logging\n{CELLS[way]}", CRASH, SHOWN, MOVE, SHOWN])
+
+
+def test_a_handler_of_a_library_gets_its_level_back(tmp_path):
+    level = "logging.getLogger('lib').handlers[0].setLevel({})".format
+    check_beside_plain([f"{with_library(tmp_path, LIBRARY)}, logging", level(50), MOVE, SHOWN, level(0), MOVE, SHOWN])

@@ -23,6 +23,7 @@ from nbos_kernel.objects.digests import Named, attributes
 from nbos_kernel.objects.kind import Found, Kind, Sharing, full_name
 from nbos_kernel.objects.originals import ORIGINALS
 from nbos_kernel.objects.pins import Placeholder
+from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.settings.modules import is_made_here
 from nbos_kernel.settings.places import PLACE_PREFIX, Scope
 from nbos_kernel.settings.setting import Setting
@@ -36,11 +37,12 @@ _SET_UP = frozenset(
 )
 _SETS = frozenset("setLevel propagate disabled addHandler addFilter handlers filters basicConfig dictConfig fileConfig".split())
 _KNOWN = frozenset("name level parent propagate handlers disabled filters manager _cache".split())
-_FRESH = (logging.NOTSET, True, False, (), ())
+_FRESH = (logging.NOTSET, True, False, (), (), ())
 # These loaded handlers have no file yet. Each has its stored path, and whether the original had it open.
 _UNOPENED: dict[int, tuple[weakref.ref[Any], str, bool]] = {}
 
-Entry = tuple[int, bool, bool, tuple[Any, ...], tuple[Any, ...]]
+# The last part has the level and the formatter of each handler.
+Entry = tuple[int, bool, bool, tuple[Any, ...], tuple[Any, ...], tuple[Any, ...]]
 
 
 class Logging(Setting):
@@ -77,7 +79,7 @@ class Logging(Setting):
                 self._imported.setdefault(name, _entry(logger))
 
     def look(self, scope: Scope) -> None:
-        entries = []
+        entries, tuned = [], []
         named = scope.reaches(_SET_UP)
         if not named and len(logging.root.manager.loggerDict) == self._count:
             return
@@ -92,14 +94,16 @@ class Logging(Setting):
                 is_lazy = is_of_library(name.partition(".")[0]) and scope.names.isdisjoint(_SETS)
                 base = self._base[name] = self._imported.get(name, entry if is_lazy else _FRESH)
             is_own = type(logger) is not logging.Logger and is_made_here(type(logger))
-            if entry != base or is_own or not stored_names.isdisjoint(vars(logger)):
+            if entry[3] == base[3] and entry[5] != base[5] and not Context.has_older_nodes:
+                tuned.append((name, entry[5]))  # the handlers stay the library's own
+            if entry[:5] != base[:5] or is_own or not stored_names.isdisjoint(vars(logger)):
                 entries.append(
                     (name, *entry[:3], entry[3] if entry[3] != base[3] else None, entry[4] if entry[4] != base[4] else None, *_own(logger))
                 )
         levels = tuple(item for item in logging._levelToName.items() if self._levels.get(item[0]) != item[1])
         captures = getattr(logging, "_warnings_showwarning", None) is not None
         threshold = logging.root.manager.disable
-        self._now = (tuple(entries), levels, captures, threshold) if entries or levels or captures or threshold else ()
+        self._now = (tuple(entries), levels, captures, threshold, *tuned) if entries or levels or captures or threshold or tuned else ()
 
     def members(self) -> dict[str, Any]:
         return {MEMBER: self._now} if self._now else {}
@@ -110,11 +114,11 @@ class Logging(Setting):
     def install(self, member: str, value: Any) -> None:
         if type(value) is Placeholder:
             return
-        entries, levels, captures, threshold = value or ((), (), False, 0)
+        entries, levels, captures, threshold, *tuned = value or ((), (), False, 0)
         found = dict(_loggers())
         for name in found.keys() - {entry[0] for entry in entries}:
             # A logger without a base comes from an import of this apply, and keeps its library's handlers.
-            _set(found[name], *self._base.setdefault(name, _entry(found[name])))
+            _set(found[name], *self._base.setdefault(name, _entry(found[name]))[:5])
         for name, level, propagate, disabled, handlers, filters, cls, extra in entries:
             logger = found.get(name) or logging.getLogger(name)
             base = self._base.setdefault(name, _FRESH if name not in found else _entry(logger))
@@ -122,6 +126,10 @@ class Logging(Setting):
             if isinstance(cls, type):
                 logger.__class__ = cls
             vars(logger).update(extra)
+        for name, styles in [*((it, self._base.get(it, _FRESH)[5]) for it, _ in self._now[4:]), *tuned]:
+            for handler, (level, formatter) in zip(self._base.get(name, _FRESH)[3], styles):
+                if type(formatter) is not Placeholder:
+                    handler.level, handler.formatter = level, formatter
         for number in [number for number in logging._levelToName if number not in self._levels]:
             logging._nameToLevel.pop(logging._levelToName.pop(number), None)
         for number, text in {**self._levels, **dict(levels)}.items():
@@ -146,7 +154,8 @@ def _loggers() -> list[tuple[str, logging.Logger]]:
 
 
 def _entry(logger: logging.Logger) -> Entry:
-    return logger.level, logger.propagate, logger.disabled, tuple(logger.handlers), tuple(logger.filters)
+    styles = tuple([(getattr(it, "level", 0), getattr(it, "formatter", None)) for it in logger.handlers]) if logger.handlers else ()
+    return logger.level, logger.propagate, logger.disabled, tuple(logger.handlers), tuple(logger.filters), styles
 
 
 def _own(logger: logging.Logger) -> tuple[Any, tuple[Any, ...]]:

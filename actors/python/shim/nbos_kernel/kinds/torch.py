@@ -72,6 +72,10 @@ class Tensor(Kind):
         if tensor.is_cuda and _is_dense(tensor) and not is_wrapper(tensor):
             return pickler.ordinary(on_host(tensor, real_class(type(tensor))))
         reduced = pickler.ordinary(tensor)
+        learns = tensor.layout is not torch.strided and tensor.is_cpu and tensor.requires_grad and tensor.is_leaf
+        if learns and len(reduced) == 2 and reduced[0] is not rebuild.pinned:
+            # torch's own hook leaves out both for a sparse tensor.
+            return *reduced, {"requires_grad": True, "grad": tensor.grad}, None, None, tensors.set_attributes
         return _on_a_gpu(reduced, tensor.device) if tensor.device.type == "cuda" else reduced
 
     def state(self, tensor: Any, digest: Callable[[Any], bytes]) -> Any:
@@ -436,10 +440,14 @@ def _attributes(tensor: Any) -> dict[str, Any]:
         state["dict"] = tensor.__dict__
     if tensor._backward_hooks:
         state["hooks"] = tensor._backward_hooks
-    after = getattr(tensor, "_post_accumulate_grad_hooks", None) if not _is_spoiled(tensor) and tensor.is_leaf else None
-    if after:
-        state["after"] = after
-    if tensor.retains_grad and not _is_spoiled(tensor):
+    if _is_spoiled(tensor):
+        return state
+    if tensor.is_leaf:
+        if after := getattr(tensor, "_post_accumulate_grad_hooks", None):
+            state["after"] = after
+        if tensor.requires_grad and getattr(tensor, "grad_dtype", tensor.dtype) is not tensor.dtype:
+            state["grad_dtype"] = tensor.grad_dtype
+    elif tensor.retains_grad:
         state["retained"] = tensor.grad
     return state
 

@@ -167,8 +167,9 @@ def set_attributes(tensor: Any, state: dict[str, Any] | None) -> None:
         tensor._backward_hooks = state["hooks"]
     if "after" in state:
         tensor._post_accumulate_grad_hooks = state["after"]
-    if "grad" in state:
-        tensor.grad = state["grad"]
+    for name in ("requires_grad", "grad_dtype", "grad"):
+        if name in state:
+            setattr(tensor, name, state[name])
     if "retained" in state:
         tensor.retain_grad()
         # The original may be here, and still on its GPU.

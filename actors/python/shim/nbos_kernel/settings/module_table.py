@@ -34,9 +34,11 @@ class ModuleTable(Setting):
         return (*((name, False) for name in sorted(gone) if name not in sys.modules), *((name, None) for name in blocked), *others)
 
     def look(self, scope: Scope) -> None:
-        if "modules" in scope.names and not Context.has_older_nodes:
-            # Libraries make aliases too, but do so in every process.
-            self._replaced = {name: self._seen.get(name) for name in sorted(scope.texts)} | self._replaced
+        if {"sys", "modules"} <= scope.names and not Context.has_older_nodes:
+            changed = [name for name, it in list(sys.modules.items()) if it is not self._seen.get(name)]
+            # Imports make aliases too, but do so in every process. Beside an import, only the names in the cell's texts count.
+            has_imported = not all(_stands_in(name, None) for name in changed)
+            self._replaced = {it: self._seen.get(it) for it in changed if it in scope.texts or not has_imported} | self._replaced
         if self._now or scope.reaches(self.calls):
             self._now = self.read()
 
