@@ -82,3 +82,20 @@ def test_the_compiler_warns_as_often_as_in_a_plain_kernel(tmp_path):
                 assert ours == theirs, cell
     finally:
         plain.end()
+
+
+def test_the_builtins_of_a_running_cell_are_not_taken_for_patches():
+    made = "import builtins, getpass; builtins.mine = getpass.mine = 1"
+    shown = "%precision 2\nprint(mine, builtins.get_ipython() is input.__self__.shell is getpass.getpass.__self__.shell)"
+    check_beside_plain([made, MOVE, shown, MOVE, shown, CRASH, shown])
+
+
+def test_a_first_cell_sends_no_arguments_of_its_host():
+    with moving() as session:
+        session.run("import sys; sys.argv[0]")
+        assert "@argv" not in session.manifest.groups
+
+
+def test_a_patch_of_the_shells_class_keeps_its_original():
+    made = "from ipykernel.zmqshell import ZMQInteractiveShell as Z; old = Z.get_parent; Z.get_parent = lambda it: dict(old(it), n=1)"
+    check_beside_plain([made, MOVE, "get_ipython().get_parent()['n']", CRASH, "get_ipython().get_parent()['n']"])

@@ -139,10 +139,14 @@ def main(argv: list[str] | None = None) -> None:
     # As argv, not as a keyword: programs look for "IPKernelApp" in get_ipython().config.
     app: Any = KernelApp.instance(config=_settings())
     app.side, app.audited = side, args.audit
-    app.initialize(["-f", look_like_jupyter(args.connection_file)])
-    app.config.IPKernelApp.connection_file = app.connection_file
     # Notebooks give their parser of arguments the option ``-f``, and look for the launcher's name.
-    sys.argv[:] = os.path.join(os.path.dirname(ipykernel.__path__[0]), "ipykernel_launcher.py"), "-f", app.connection_file
+    sys.argv[:] = (
+        os.path.join(os.path.dirname(ipykernel.__path__[0]), "ipykernel_launcher.py"),
+        "-f",
+        look_like_jupyter(args.connection_file),
+    )
+    app.initialize(sys.argv[1:])
+    app.config.IPKernelApp.connection_file = app.connection_file
     # Forked processes send their outputs to this port.
     ports.keep_out(getattr(app.iopub_thread, "_pipe_port", 0), beside=args.side)
     app.start()

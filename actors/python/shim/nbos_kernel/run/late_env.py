@@ -26,7 +26,7 @@ def move(env: dict[str, str], cwd: str | None) -> None:
     BOOK.arrive()
     if shell is not None:
         app = IPKernelApp.instance()
-        app.connection_file = sys.argv[-1] = look_like_jupyter(app.connection_file)
+        app.connection_file = look_like_jupyter(app.connection_file)
 
 
 def look_like_jupyter(connection_file: str) -> str:

@@ -28,6 +28,7 @@ from nbos_kernel.objects.bytecode import code_stores
 from nbos_kernel.objects.classify import defines, is_a, is_notebook_class
 from nbos_kernel.objects.originals import MISSING, ORIGINALS, owner_of
 from nbos_kernel.objects.pins import Placeholder, recipe_of
+from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.settings.modules import TRACKED, is_made_here, is_own_module
 from nbos_kernel.settings.places import PLACE_PREFIX, Scope, is_equal_constant
 from nbos_kernel.settings.setting import Setting
@@ -234,7 +235,7 @@ class Patches(Setting):
                 self._reloaded(owner, old)
         for name in [*now, *(name for name in old if name not in now)]:
             before, value = old.get(name, MISSING), now.get(name, MISSING)
-            if before is not value and isinstance(name, str) and name not in _NOISE:
+            if before is not value and isinstance(name, str) and name not in _NOISE and not _is_of_cells(owner, name):
                 key = self._key(owner, name)
                 if (
                     key is not None
@@ -381,7 +382,7 @@ class Patches(Setting):
             self._late.append((owner, name, value))
             if name in ORIGINALS.muted:
                 ORIGINALS.muted[name] = value  # for a patch that goes and comes again in this frame
-        else:
+        elif not _is_of_cells(owner, name):
             _set(owner, name, value)
             self._note(owner)
 
@@ -389,7 +390,14 @@ class Patches(Setting):
         late, self._late = self._late, []
         for owner, name, value in late:
             _set(owner, name, value)
-        self._note(sys)
+        # The load had streams and prompts of its own.
+        for name in ("sys", "builtins", "getpass"):
+            self._note(sys.modules.get(name))
+
+
+def _is_of_cells(owner: Any, name: str) -> bool:
+    """IPython sets or hides some built-in names for the time of each cell, and so does a load."""
+    return owner is sys.modules["builtins"] and name in Context.shell.builtin_trap.auto_builtins
 
 
 def _is_own(module: Any) -> bool:
