@@ -34,7 +34,7 @@ LIBRARY.require()
 
 @contextlib.contextmanager
 def prompts_of(kernel: Any) -> Iterator[None]:
-    """The prompts are the kernel's, as in a cell. They raise meanwhile, because nobody would answer."""
+    """The kernel provides ``input`` and ``getpass``, as in a cell. Both functions raise during a load, because no user waits."""
     if kernel is None:
         yield
         return
