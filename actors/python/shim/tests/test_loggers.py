@@ -31,3 +31,8 @@ def test_each_handler_is_there_once(tmp_path, way):
 def test_a_handler_of_a_library_gets_its_level_back(tmp_path):
     level = "logging.getLogger('lib').handlers[0].setLevel({})".format
     check_beside_plain([f"{with_library(tmp_path, LIBRARY)}, logging", level(50), MOVE, SHOWN, level(0), MOVE, SHOWN])
+
+
+def test_the_handler_of_last_resort_keeps_its_level():
+    level, shown = "import logging; logging.lastResort.setLevel({})".format, "logging.lastResort.level"
+    check_beside_plain([level(50), CRASH, shown, level(30), MOVE, shown])

@@ -29,6 +29,7 @@ from nbos_kernel.graph.replaced import let_go, quietly
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Walker, nans_of
 from nbos_kernel.internal.graph import destructors, seals
+from nbos_kernel.internal.graph.constants import CONSTANTS
 from nbos_kernel.internal.kinds.identities import IDENTITIES
 from nbos_kernel.internal.objects import orders, scanner
 from nbos_kernel.internal.objects.layouts import likely_sort
@@ -427,6 +428,7 @@ class Apply:
         made.received, made.layouts = body.fingerprint(), group["buffers"][body.pieces :]
         made.pinned_names, made.pins = session.pinned_below(made, pins), pins
         groups.add(made)
+        CONSTANTS.loaded(members, session.namespace)
 
     def _adopt(self, heap: Loaded, walker: Walker) -> None:
         """The nodes keep their numbers, so that a small change sends a small delta from this host too."""

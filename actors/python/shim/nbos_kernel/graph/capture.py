@@ -26,6 +26,7 @@ from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.static import DYNAMIC, Plan
 from nbos_kernel.graph.work import KEY
 from nbos_kernel.internal.graph import touches, unnamed
+from nbos_kernel.internal.graph.constants import CONSTANTS
 from nbos_kernel.internal.kinds.identities import IDENTITIES
 from nbos_kernel.internal.objects.plugins import PLUGINS
 from nbos_kernel.internal.settings.held_code import Held
@@ -157,14 +158,13 @@ class Capture:
             session.places.before(self._scope())
             if self._unnamed.is_foreign or session.libraries.is_called():
                 self._unnamed.holds.clear(self._before, is_first=self._is_looked_at and not self.narrow)
+        self._before |= CONSTANTS.before(self._plan.codes, self._before, session)
         if session.groups.unknown:
             session.learn_those(session.groups.by_member if session.groups.cost < LEARN and not self.narrow else self._before)
         FILLING.touched(goes_on=self._beside_cells)
         session.groups.loosen(self._before, self._plan.codes)
-        if ("id" in self._plan.names or "id" in reads) and "id" not in session.namespace:
-            functions = [it for group in session.groups.by_key.values() for it in group.facts.codes]
-            for text in IDENTITIES.runs(self._plan.codes, functions, self._plan.names | reads, session.namespace):
-                _warn(text)
+        for text in IDENTITIES.runs(self._plan.codes, session.groups.by_key.values(), self._plan.names | reads, session.namespace):
+            _warn(text)
         IDENTITIES.let_go()
         self._is_looked_at = False
 

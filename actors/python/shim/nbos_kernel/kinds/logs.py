@@ -15,10 +15,9 @@ import weakref
 from contextlib import suppress
 from typing import Any
 
-from nbos_kernel.compat import stdlib
 from nbos_kernel.compat.library import is_being_imported
 from nbos_kernel.internal.project import renames
-from nbos_kernel.internal.settings.imports import is_of_library
+from nbos_kernel.internal.settings.imports import is_of_library, watch_table
 from nbos_kernel.objects.digests import Named, attributes
 from nbos_kernel.objects.kind import Found, Kind, Sharing, full_name
 from nbos_kernel.objects.originals import ORIGINALS
@@ -38,6 +37,9 @@ _SET_UP = frozenset(
 _SETS = frozenset("setLevel propagate disabled addHandler addFilter handlers filters basicConfig dictConfig fileConfig".split())
 _KNOWN = frozenset("name level parent propagate handlers disabled filters manager _cache".split())
 _FRESH = (logging.NOTSET, True, False, (), (), ())
+# No logger has this name. It stands for the handler of records that find no other.
+_LAST_RESORT = " last resort"
+_LAST_HANDLER = logging.lastResort or logging.NullHandler()
 # These loaded handlers have no file yet. Each has its stored path, and whether the original had it open.
 _UNOPENED: dict[int, tuple[weakref.ref[Any], str, bool]] = {}
 
@@ -54,24 +56,19 @@ class Logging(Setting):
         # The loggers of modules as their imports have left them. The same cell may then call the library's `set_verbosity`.
         self._imported: dict[str, Entry] = {}
         self._packages: set[str] = set()
-        # By module, the number of loggers when its import began.
-        self._counts: dict[str, int] = {}
 
     def ready(self) -> None:
         self._base = {name: _entry(logger) for name, logger in _loggers()}
         self._levels = dict(logging._levelToName)
-        stdlib.around_imports(self._count_before, self._note_imported)
+        self._base[_LAST_RESORT] = _last_resort()
+        watch_table(lambda: logging.root.manager.loggerDict, self._note_imported)
 
-    def _count_before(self, module: str) -> None:
-        self._counts[module] = len(logging.root.manager.loggerDict)
-
-    def _note_imported(self, module: str) -> None:
+    def _note_imported(self, module: str, new: list[tuple[str, Any]]) -> None:
         """A package may change the loggers of its modules until its own import ends, and make one in a module that it imports later."""
         package, known = module.partition(".")[0], logging.root.manager.loggerDict
-        count = self._counts.pop(module, len(known))
         if is_being_imported(sys.modules.get(package)) or not is_of_library(module):
             return
-        self._imported |= {name: _entry(it) for name, it in list(known.items())[count:] if isinstance(it, logging.Logger)}
+        self._imported |= {name: _entry(it) for name, it in new if isinstance(it, logging.Logger)}
         below = [] if package in self._packages else [it for it in list(known) if it.startswith(package + ".")]
         self._packages.add(package)
         for name in (module, package, *below):
@@ -100,6 +97,8 @@ class Logging(Setting):
                 entries.append(
                     (name, *entry[:3], entry[3] if entry[3] != base[3] else None, entry[4] if entry[4] != base[4] else None, *_own(logger))
                 )
+        if (entry := _last_resort()) != self._base.get(_LAST_RESORT, entry) and not Context.has_older_nodes:
+            tuned.append((_LAST_RESORT, entry[5]))
         levels = tuple(item for item in logging._levelToName.items() if self._levels.get(item[0]) != item[1])
         captures = getattr(logging, "_warnings_showwarning", None) is not None
         threshold = logging.root.manager.disable
@@ -156,6 +155,10 @@ def _loggers() -> list[tuple[str, logging.Logger]]:
 def _entry(logger: logging.Logger) -> Entry:
     styles = tuple([(getattr(it, "level", 0), getattr(it, "formatter", None)) for it in logger.handlers]) if logger.handlers else ()
     return logger.level, logger.propagate, logger.disabled, tuple(logger.handlers), tuple(logger.filters), styles
+
+
+def _last_resort() -> Entry:
+    return *_FRESH[:3], (_LAST_HANDLER,), (), ((_LAST_HANDLER.level, _LAST_HANDLER.formatter),)
 
 
 def _own(logger: logging.Logger) -> tuple[Any, tuple[Any, ...]]:

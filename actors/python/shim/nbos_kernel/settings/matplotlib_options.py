@@ -10,9 +10,8 @@ import warnings
 from collections.abc import Iterator
 from typing import Any
 
-from nbos_kernel.compat import stdlib
 from nbos_kernel.compat.library import is_being_imported
-from nbos_kernel.internal.settings.imports import is_of_library
+from nbos_kernel.internal.settings.imports import is_of_library, watch_table
 from nbos_kernel.objects.classify import is_notebook_class
 from nbos_kernel.objects.pins import Placeholder
 from nbos_kernel.objects.rebuild import Context
@@ -114,16 +113,9 @@ class MatplotlibNames(Library):
     def __init__(self) -> None:
         # The colour maps that imports of libraries have registered, as they do in every process. There may be hundreds.
         self._imported: dict[str, Any] = {}
-        # By module, the number of maps when its import began.
-        self._counts: dict[str, int] = {}
 
     def ready(self) -> None:
-        stdlib.around_imports(lambda module: self._counts.update({module: len(_maps())}), self._note_imported)
-
-    def _note_imported(self, module: str) -> None:
-        maps = _maps()
-        if (count := self._counts.pop(module, len(maps))) < len(maps) and is_of_library(module):
-            self._imported.update(list(maps.items())[count:])
+        watch_table(_maps, lambda module, new: self._imported.update(new if new and is_of_library(module) else ()))
 
     def differences(self, module: Any) -> tuple[Any, ...]:
         found: list[tuple[Any, ...]] = []

@@ -44,8 +44,11 @@ class Identities:
         self.arrived: set[str] = set()
         self.renewed: set[int] = set()
 
-    def runs(self, cell: list[CodeType], functions: list[CodeType], reached: set[str], namespace: dict[str, Any]) -> list[str]:
+    def runs(self, cell: list[CodeType], groups: Iterable[Any], reached: set[str], namespace: dict[str, Any]) -> list[str]:
         """A session pays nothing until it uses ``id``. Returns the notices for a cell that may compare it with outdated numbers."""
+        if "id" not in reached or "id" in namespace:
+            return []
+        functions = [it for group in groups for it in group.facts.codes]
         if any(map(_uses_id, _called(cell + functions, []))):
             self._is_used, self._missed = True, set()
         names = self.arrived & reached & namespace.keys()

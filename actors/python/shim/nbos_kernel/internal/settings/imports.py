@@ -12,6 +12,7 @@ from importlib.machinery import PathFinder
 from types import ModuleType
 from typing import Any
 
+from nbos_kernel.compat import stdlib
 from nbos_kernel.settings.modules import below_installation
 
 
@@ -21,6 +22,17 @@ def is_of_library(name: str) -> bool:
     own = vars(home) if isinstance(home, ModuleType) else {}
     file = own.get("__file__")
     return below_installation(file) if type(file) is str else own.get("__spec__") is not None
+
+
+def watch_table(table: Callable[[], dict[str, Any]], then: Callable[[str, list[tuple[str, Any]]], None]) -> None:
+    """Tells, after the import of each module, which entries the table has got meanwhile."""
+    counts: dict[str, int] = {}
+
+    def after(module: str) -> None:
+        count = counts.pop(module, len(now := table()))
+        then(module, list(now.items())[count:] if count < len(now) else [])
+
+    stdlib.around_imports(lambda module: counts.update({module: len(table())}), after)
 
 
 def after_import(name: str, then: Callable[[Any], None]) -> None:
