@@ -36,6 +36,11 @@ NOTEBOOKS = {
     "a default": ["_missing = 'no value'\ndef given(it=_missing): return _missing is not it", "given(), given(1)"],
     "a class": [f"{COMPARES}option = Option()", "option.state()"],
     "a file": [f"print({COMPARES!r}, file=open('mine.py', 'w'), flush=True); import mine; option = mine.Option()", "option.state()"],
+    "two attributes": [
+        "class Term:\n    def __init__(self, op): self.op = op\n    def fits(self, other): return self.op is other.op\n"
+        "rules, goal = [Term('Sells'), Term('Owns')], Term('Owns')",
+        "[it.fits(goal) for it in rules], rules[0].fits(Term('Sells'))",
+    ],
     "two variables": ["a = 1000; b = int('1000'); both = [b]", "a is b, both[0] is a"],
     "values that only seem equal": [
         "ZERO, ONE = 0.0, (1,); near = [-0.0, 0, (1.0,), (True,)]",

@@ -108,6 +108,7 @@ class StatePickler(cloudpickle_package.Pickler):
         self.skeletons = False
         # Objects that reducers made and that must be the same each time they are asked for.
         self.made: dict[Any, Any] = {}
+        self.of_libraries = singletons.of_libraries
         # The containers that travel in segments, by their identities.
         self.cuttings: dict[int, Cutting] = {}
         self.heap: Heap | None = None

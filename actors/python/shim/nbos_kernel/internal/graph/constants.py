@@ -17,6 +17,7 @@ from types import CellType, CodeType, FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.compat import cloudpickle
+from nbos_kernel.internal.kinds.constructors import assign
 from nbos_kernel.internal.settings import comparisons
 from nbos_kernel.kinds import instances
 from nbos_kernel.objects.classify import ATOMS, is_a, is_notebook_class
@@ -27,6 +28,8 @@ from nbos_kernel.settings.modules import is_made_here
 if TYPE_CHECKING:
     from nbos_kernel.graph.groups import Group
     from nbos_kernel.graph.session import Session
+
+_SAMPLE = 5000
 
 
 class Constants:
@@ -57,7 +60,8 @@ class Constants:
         # Earlier cells may have passed the copies of a constant on to any variable.
         has_news, self._searched = not self._searched.issuperset(map(id, own)), set(map(id, own))
         for key, group in list((session.groups.by_key if has_news else groups).items()):
-            if constants := own + (_of_libraries(group) if key in groups else []):
+            constants = own + (_of_libraries(group) if key in groups else [])
+            if constants := [it for it in constants if group.facts.classes or type(it) is not comparisons.Attribute]:
                 with suppress(Exception):  # a thread may change a container meanwhile, and the hash of a key may raise
                     changed.update(group.members if _Search(constants, session).replaces_in(session.values(group)) else ())
         return changed
@@ -97,6 +101,8 @@ def _is_equal(one: Any, other: Any) -> bool:
 class _Search:
     def __init__(self, constants: list[Any], session: Session) -> None:
         self._session = session
+        self._names = {str(it) for it in constants if type(it) is comparisons.Attribute}
+        constants = list({id(it): it for it in constants if type(it) is not comparisons.Attribute}.values())
         # The copies of two equal constants cannot be told apart.
         unique = [it for it in constants if not any(other is not it and _is_equal(it, other) for other in constants)]
         self._atoms = {it: it for it in unique if type(it) in ATOMS}
@@ -108,10 +114,13 @@ class _Search:
         found = self._copies((name, it) for name, it in values.items() if name in namespace and not name.isupper())
         namespace.update(found)
         work, seen, has_replaced = list(values.values()), set(codec.by_name), bool(found)
-        while work:
+        # Most compared attributes hold no words, which a sample shows.
+        while work and (self._types or has_replaced or len(seen) < _SAMPLE):
             if id(it := work.pop()) not in seen:
                 seen.add(id(it))
                 has_copy = False
+                if self._names and type(it) not in (list, tuple, dict) and is_made_here(type(it)):
+                    has_replaced |= self._interns(it)
                 for part in self._parts(it):
                     if not (is_atom := type(part) in ATOMS):
                         work.append(part)
@@ -161,14 +170,14 @@ class _Search:
                 with suppress(TypeError):  # a compiled metaclass may refuse
                     type.__setattr__(holder, name, it)
             return
-        if type(holder) is base:
-            return
-        slots, attributes = instances.slots_of(holder), instances.attributes_of(holder) or {}
-        for name, it in self._copies(instances.all_attributes(holder).items()):
-            if name in slots:
-                slots[name].__set__(holder, it)
-            else:
-                attributes[name] = it
+        if type(holder) is not base:
+            assign(holder, dict(self._copies(instances.all_attributes(holder).items())))
+
+    def _interns(self, holder: Any) -> bool:
+        attributes = {} if is_a(holder, type) else instances.all_attributes(holder)
+        words = {name: sys.intern(it) for name in self._names if type(it := attributes.get(name)) is str and it.isidentifier()}
+        assign(holder, words)
+        return bool(words)
 
     def _replace_in_table(self, table: Any, base: Any) -> None:
         """A key is replaced by filling the table again. No Python code runs meanwhile, so no interrupt or thread can come between."""

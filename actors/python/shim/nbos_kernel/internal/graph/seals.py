@@ -10,8 +10,9 @@ import gc
 import operator
 import pickle
 from collections.abc import Callable, Container, Iterable
+from contextlib import suppress
 from itertools import chain
-from types import FunctionType
+from types import CellType, CodeType, FunctionType, GetSetDescriptorType, MemberDescriptorType
 from typing import Any
 
 from nbos_kernel.graph.groups import CLASS_PREFIX, Group, is_class, scan_cost, segments_cost
@@ -38,6 +39,11 @@ _WORTH = 0.002
 _PER_OBJECT, _PER_TWIN, _PER_VALUE = 4e-6, 2e-4, 1e-7
 # Descriptions may make new objects that need descriptions, without an end.
 _ROUNDS = 200
+_HASHED = frozenset({str, int, bool, type(None), CodeType, GetSetDescriptorType, MemberDescriptorType})
+_HOLDERS = frozenset({tuple, dict, CellType, property, staticmethod, classmethod})
+# The scanner is faster for more references than these.
+_SMALL = 4000
+_LABELS = operator.attrgetter("__name__", "__qualname__")
 _OF_FUNCTION = operator.attrgetter(*"__name__ __qualname__ __module__ __doc__ __dict__ __defaults__ __kwdefaults__".split())
 
 
@@ -72,8 +78,40 @@ def of(session: Session, group: Group, nans: frozenset[int], inside: Iterable[in
     """None if the scanner cannot tell, or unless the group has objects at all addresses `inside` and at none `outside`."""
     if not _is_current(group):
         return None
+    if not (inside or outside) and all(map(is_class, group.members)):
+        with suppress(Exception):  # a metaclass may refuse anything
+            if (seal := _of_code(session.values(group).values())) is not None:
+                return seal
     named = chain(nans, map(id, chain.from_iterable(_values(group))), *(it.entries for it in group.islands))
     return _sign(_Describer(session, group.facts), lambda: session.values(group), named, [*inside], [*outside])
+
+
+def _of_code(made: Iterable[Any]) -> int | None:
+    """The quick way for classes that have only constants and the functions of the user's modules."""
+    level: list[Any] = [it for cls in made for it in (*_LABELS(cls), type(cls), *cls.__bases__, *vars(cls), *vars(cls).values())]
+    signed: list[Any] = []
+    passed: set[int] = set()
+    while level:
+        signed += map(id, level)
+        # The values tell new objects from dead ones at the same addresses.
+        signed += [it for it in level if type(it) in _HASHED]
+        others, level = [it for it in level if type(it) not in _HASHED and id(it) not in passed], []
+        passed.update(map(id, others))
+        for it in others:
+            cls: Any = type(it)
+            if cls is FunctionType and (id(it.__globals__) in passed or TRACKED.of_globals(it.__globals__) is not None):
+                passed.update((id(it.__globals__), id(it.__builtins__)))
+                level += gc.get_referents(it)
+            elif cls in _HOLDERS:
+                level += [*dict.keys(it), *dict.values(it)] if cls is dict else gc.get_referents(it)
+                signed += cls, len(level)
+            elif cls is float:
+                signed.append(repr(it))
+            elif not issubclass(cls, type):
+                return None
+        if len(signed) + len(level) > _SMALL:
+            return None
+    return hash(tuple(signed))
 
 
 def of_island(session: Session, island: Island, nans: frozenset[int]) -> int | None:

@@ -45,9 +45,9 @@ def spare_of(pickler: StatePickler, cls: Any, attributes: Attributes, sent: Cont
     """All attributes of a copy that needs no constructor. None if only the constructor can make one of them."""
     if not layouts.is_only_attributes(cls):
         return None
-    if (_defaults, cls) not in pickler.made:
-        pickler.made[_defaults, cls] = _defaults(cls)
-    spare, defaults = {}, pickler.made[_defaults, cls]
+    if (_defaults, id(cls)) not in pickler.of_libraries:
+        pickler.of_libraries[_defaults, id(cls)] = _defaults(cls)
+    spare, defaults = {}, pickler.of_libraries[_defaults, id(cls)]
     for name, value in attributes.items():
         if name in derived and name in _initial(cls):
             value = _initial(cls)[name]
@@ -73,9 +73,9 @@ def reduce(pickler: StatePickler, obj: Any, reduced: tuple[Any, ...], spare: Att
     _, state, left_out = whole
     is_held = not given and is_constructed(cls, make)
     if not is_held and (state is not None or left_out or not is_value):
-        if (_held, cls, id(make)) not in pickler.made:
-            pickler.made[_held, cls, id(make)] = _held(cls, make)
-        is_held = id(obj) in pickler.made[_held, cls, id(make)]
+        if (_held, id(cls), id(make)) not in pickler.of_libraries:
+            pickler.of_libraries[_held, id(cls), id(make)] = _held(cls, make)
+        is_held = id(obj) in pickler.of_libraries[_held, id(cls), id(make)]
     # Both steps of the load get this list, in which the first one says what the second one may write.
     writes: list[str] = []
     has_more = not early.keys() >= {*left_out, *(state if type(state) is dict else () if state is None else [""])}
@@ -134,10 +134,15 @@ def _held(cls: Any, make: Any) -> set[int]:
     level = [make, cls.__new__, type(cls).__call__]
     level += [it for base in (*cls.__mro__[:-1], type(cls)) for it in vars(base).values() if type(it) not in (FunctionType, property)]
     met: dict[int, Any] = {}
+    ends = type, ModuleType, _family(cls)
     for _ in range(_CACHE_DEPTH):
-        new = {id(it): it for it in level if id(it) not in met and gc.is_tracked(it) and not is_a(it, type, ModuleType)}
-        met |= new
-        level = [below for it in new.values() if not is_a(it, _family(cls)) for below in _below(it)]
+        tracked = list(filter(gc.is_tracked, level))
+        count = len(met)
+        met.update(zip(map(id, tracked), tracked))
+        new = list(met.values())[count:]
+        # A cache has thousands of tuples as its keys.
+        level = gc.get_referents(*[it for it in new if type(it) is tuple])
+        level += [below for it in new if type(it) is not tuple and not issubclass(type(it), ends) for below in _below(it)]
     return {id(it) for it in (*met.values(), *level) if type(it) is cls}
 
 

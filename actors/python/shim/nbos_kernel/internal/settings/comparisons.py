@@ -21,32 +21,48 @@ _COMPARISON = re.compile(rb"[\x%02x\x%02x]\0*\x%02x" % (_GLOBAL, dis.opmap["LOAD
 Operand = tuple[str, ...] | str
 
 
+class Attribute(str):
+    """Code compares the attributes with this name, as in ``a.kind is b.kind``. That works for words, which Python interns."""
+
+
+_attribute = functools.cache(Attribute)
+
+
 def operands(code: CodeType) -> Iterator[Operand]:
+    """Those of the code and of the code inside it."""
+    yield from _own_operands(code) if _IS in code.co_code[::2] else ()
+    for inner in code.co_consts:
+        if type(inner) is CodeType:
+            yield from operands(inner)
+
+
+@functools.lru_cache(maxsize=4096)
+def _own_operands(code: CodeType) -> list[Operand]:
     """A cell's own ``a is b`` asks about two variables, so there only a name in capitals or an attribute counts as a constant."""
-    steps = statements.steps_of(code) if _IS in code.co_code[::2] else []
+    steps, found = statements.steps_of(code), list[Operand]()
     for at in [at for at, it in enumerate(steps) if it.opname == "IS_OP" and steps[at - 1].argval not in (None, True, False)]:
         for _side in range(2):
             names: tuple[str, ...] = ()
             while (step := steps[at := at - 1]).opname == "LOAD_ATTR":
                 names = (step.argval, *names)
             if step.opname == "LOAD_CONST":
-                yield from [step.argval] if type(step.argval) is str and step.argval.isidentifier() else []
+                found += [step.argval] if type(step.argval) is str and step.argval.isidentifier() else []
             elif step.opname in ("LOAD_NAME", "LOAD_GLOBAL"):
                 is_function = code.co_flags & CO_NEWLOCALS and code.co_name[0] != "<"
-                yield from [(step.argval, *names)] if names or is_function or step.argval.isupper() else []
+                found += [(step.argval, *names)] if names or is_function or step.argval.isupper() else []
             elif step.opname.startswith("LOAD_"):
-                yield from [("", *names)] if names and names[0].isupper() else []
+                found += [("", *names)] if names else []
             else:
                 break
-    for inner in code.co_consts:
-        if type(inner) is CodeType:
-            yield from operands(inner)
+    return found
 
 
 def value_of(operand: Operand, variables: Mapping[str, Any], owner: type | None = None) -> Any:
-    """None unless it is a value that a pickle copies. Only modules and classes are asked, so no code runs."""
+    """None unless it is an `Attribute` or a value that a pickle copies. Only modules and classes are asked, so no code runs."""
     if isinstance(operand, str):
         return sys.intern(operand)
+    if not operand[0] and not operand[-1].isupper():
+        return None if operand[-1].startswith("__") else _attribute(operand[-1])
     it = variables.get(operand[0]) if operand[0] else owner
     for name in operand[1:]:
         homes = it.__mro__ if is_a(it, type) else [it] if type(it) is ModuleType else []  # type: ignore[union-attr]
