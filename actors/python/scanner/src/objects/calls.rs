@@ -12,7 +12,7 @@ use super::numbers::{Numbers, join, split};
 use super::reader::{Reader, integers};
 use super::scan::Scan;
 use super::sys::{Object, Owned, next_thread};
-use super::{Result, Stop};
+use super::{Result, Stop, inline};
 
 /// Callers only try this lock, because its holder may be waiting for the interpreter's.
 static STATE: LazyLock<Mutex<State>> = LazyLock::new(Mutex::default);
@@ -61,6 +61,8 @@ pub(super) fn serve(request: Object) -> Result<Owned> {
             return list(integers(argument).filter_map(|it| Some(split(numbers.near(it as usize)?).0)));
         }
         (b"addresses", _) => return addresses(argument, request.list_item(2)?.class(), request.list_item(3)?.class()),
+        (b"inline", _) => inline::switch_on(index(argument)?, index(request.list_item(2)?)?, request.list_item(3)?),
+        (b"fold", None) => inline::fold_below(request)?,
         (b"unexplained", None) => return unexplained(request),
         (b"fingerprint", None) => {
             let mut fingerprint = Fingerprint::new(&state.numbers, Reader::new(argument)?)?;

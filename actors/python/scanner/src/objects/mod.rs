@@ -9,6 +9,7 @@ mod calls;
 mod counts;
 mod encode;
 mod fingerprint;
+mod inline;
 mod memory;
 mod notes;
 mod numbers;

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use super::arrays::Array;
 use super::atoms::Atoms;
+use super::inline::Inline;
 use super::memory::{Map, Push, mix};
 use super::sys::{Object, Owned, next_thread, prefetch};
 use super::witnesses::Witnesses;
@@ -84,6 +85,13 @@ pub(super) struct Content {
     pub slots: Range<usize>,
 }
 
+#[derive(Clone, Copy)]
+pub(super) enum Table {
+    /// A list or a dictionary, and whether it is a dictionary.
+    Of(Object, bool),
+    Inline(Inline),
+}
+
 pub(super) struct Reader {
     /// The content of the objects at hand, innermost last. The reader holds it before it calls the shim.
     pub read: Vec<Object>,
@@ -161,6 +169,30 @@ impl Sort {
 
     pub(super) fn sign(self, value: u64) -> u64 {
         mix((self as u64).wrapping_mul(0xd6e8_feb8_6659_fd93), value)
+    }
+}
+
+impl Table {
+    #[inline(always)]
+    pub(super) fn outline(self) -> [usize; 3] {
+        match self {
+            Self::Of(it, is_dict) => it.outline(is_dict),
+            Self::Inline(it) => it.outline(),
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn memory(self) -> Range<usize> {
+        match self {
+            Self::Of(it, is_dict) => it.table(is_dict),
+            Self::Inline(it) => it.table(),
+        }
+    }
+
+    /// Keys count too.
+    #[inline(always)]
+    pub(super) fn items(self) -> usize {
+        self.outline()[0] << u8::from(!matches!(self, Self::Of(_, false)))
     }
 }
 
@@ -251,7 +283,21 @@ impl Reader {
             });
         }
         let names = self.names[layout.names as usize].get();
-        if layout.has_attributes {
+        if layout.has_attributes
+            && let Some(inline) = Inline::of(it)
+        {
+            for (place, pair) in self
+                .room(it, 2 * inline.len())?
+                .as_chunks_mut()
+                .0
+                .iter_mut()
+                .zip(inline.pairs())
+            {
+                *place = pair?;
+                prefetch(place[1].address());
+            }
+            attributes.end = self.read.len();
+        } else if layout.has_attributes {
             let own = it.attributes()?;
             if own.references() == 1 && own.class() == names.list_item(1)? {
                 self.pairs(own)?;
@@ -276,18 +322,24 @@ impl Reader {
         })
     }
 
-    /// The list or dictionary that has all the content of an object, and whether it is a dictionary.
+    /// The one table that has all the content of an object.
     #[inline(always)]
-    pub(super) fn container(&self, it: Object, layout: Layout) -> Result<Option<(Object, bool)>> {
+    pub(super) fn container(&self, it: Object, layout: Layout) -> Result<Option<Table>> {
         if !layout.is_derived {
-            return Ok(matches!(layout.sort, Sort::List | Sort::Dict).then_some((it, layout.sort == Sort::Dict)));
+            return Ok(
+                matches!(layout.sort, Sort::List | Sort::Dict).then_some(Table::Of(it, layout.sort == Sort::Dict))
+            );
         }
         if layout.sort != Sort::Instance || !layout.has_attributes || layout.has_text {
             return Ok(None);
         }
-        let (names, own) = (self.names[layout.names as usize].get(), it.attributes()?);
+        let names = self.names[layout.names as usize].get();
+        if let Some(inline) = Inline::of(it) {
+            return Ok((names.list_len() == 2).then_some(Table::Inline(inline)));
+        }
+        let own = it.attributes()?;
         let is_all = names.list_len() == 2 && own.references() == 1 && own.class() == names.list_item(1)?;
-        Ok(is_all.then_some((own, true)))
+        Ok(is_all.then_some(Table::Of(own, true)))
     }
 
     /// None for an array that only the shim can copy.

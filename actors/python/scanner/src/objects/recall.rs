@@ -10,7 +10,7 @@ use super::memory::{Push, mix};
 use super::notes::{LongNote, Note};
 use super::numbers::{Numbers, join, split};
 use super::pieces::{Piece, listed};
-use super::reader::{Layout, Sort};
+use super::reader::{Layout, Sort, Table};
 use super::scan::{Form, Item, Scan, first_mark};
 use super::sys::{Object, prefetch};
 use super::{Result, Stop};
@@ -113,7 +113,7 @@ impl Scan {
             return self.cut(listed(it, sort)?, sort, false);
         }
         let (outline, old) = (
-            outline(it, (it, is_dict)),
+            outline(it, Table::Of(it, is_dict)),
             self.numbers.notes_mut(index).long.remove(&place),
         );
         let holds =
@@ -185,12 +185,10 @@ impl Scan {
     fn recalls_one(&mut self, it: Object, layout: Layout, number: u32) -> Result<bool> {
         let (index, place) = split(number);
         let (notes, recall) = (self.numbers.notes(index), &mut self.recall);
-        let (Some(note), Some((container, is_dict))) = (notes.get(place), self.reader.container(it, layout)?) else {
+        let (Some(note), Some(container)) = (notes.get(place), self.reader.container(it, layout)?) else {
             return Ok(false);
         };
-        if outline(it, (container, is_dict)) != note.outline
-            || !self.numbers.stamps.are_unwritten(note.pages, notes.stamp)
-        {
+        if outline(it, container) != note.outline || !self.numbers.stamps.are_unwritten(note.pages, notes.stamp) {
             return Ok(false);
         }
         recall.nodes += 1;
@@ -206,7 +204,7 @@ impl Scan {
             }
         }
         self.found.nodes += 1;
-        self.found.items += container.outline(is_dict)[0] << u8::from(is_dict);
+        self.found.items += container.items();
         let (mark, signature) = (first_mark(layout), note.signature);
         let block = self.block_with(number)?;
         (block.marks[place], block.signature) = (mark, block.signature.wrapping_add(signature));
@@ -242,12 +240,12 @@ impl Scan {
         if self.recall.phase != Phase::Checked {
             return Ok(None);
         }
-        let Some((container, is_dict)) = self.reader.container(it, layout)? else {
+        let Some(container) = self.reader.container(it, layout)? else {
             return Ok(None);
         };
         let starts = [self.recall.pages.len(), self.recall.referents.len()];
-        self.note_memory(container.table(is_dict))?;
-        Ok(Some((outline(it, (container, is_dict)), starts)))
+        self.note_memory(container.memory())?;
+        Ok(Some((outline(it, container), starts)))
     }
 
     #[inline(always)]
@@ -349,8 +347,8 @@ impl Scan {
 }
 
 #[inline(always)]
-fn outline(it: Object, (container, is_dict): (Object, bool)) -> u64 {
-    let [length, first, second] = container.outline(is_dict).map(|word| word as u64);
+fn outline(it: Object, container: Table) -> u64 {
+    let [length, first, second] = container.outline().map(|word| word as u64);
     let identity = mix(mix(0, it.address() as u64), it.class().address() as u64);
     mix(identity, mix(mix(0, first ^ length.rotate_right(16)), second))
 }

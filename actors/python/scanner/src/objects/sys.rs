@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::{ptr, slice};
 
 use super::memory::Push;
-use super::{Result, Stop, calls};
+use super::{Result, Stop, calls, inline};
 
 /// The number of the slot `tp_traverse`.
 const TRAVERSE: c_int = 71;
@@ -69,7 +69,7 @@ type Traverse = extern "C" fn(Object, Visit, &mut Vec<Object>) -> c_int;
 #[allow(clashing_extern_declarations)]
 unsafe extern "C" {
     safe fn Py_IncRef(it: Object);
-    safe fn Py_DecRef(it: Object);
+    pub(super) safe fn Py_DecRef(it: Object);
     safe fn PyErr_Clear();
     safe fn PyErr_NoMemory() -> Option<Owned>;
     safe fn PyGC_Disable() -> c_int;
@@ -140,6 +140,14 @@ extern "C" fn nbos_objects_if_met(bound: Object, it: Object) -> Option<Owned> {
         Some(found) if found % 2 == 1 => PyList_GetItem(bound, 0)?.call(it).ok(),
         _ => PyList_GetItem(bound, 1).map(Object::hold),
     }
+}
+
+/// A builtin function that folds an instance, and gives it back.
+#[cfg_attr(not(test), unsafe(no_mangle))]
+#[cfg_attr(test, expect(dead_code, reason = "a test program has no interpreter to link to"))]
+extern "C" fn nbos_objects_fold(_bound: Object, it: Object) -> Owned {
+    inline::fold(it);
+    it.hold()
 }
 
 /// Draws a number from the counter of thread states. A thread of compiled code needs such a state in order to call Python.
@@ -444,7 +452,7 @@ impl Drop for Owned {
 }
 
 #[inline(always)]
-unsafe fn word(address: usize, at: usize) -> usize {
+pub(super) unsafe fn word(address: usize, at: usize) -> usize {
     // SAFETY: the caller answers for the address.
     unsafe { ptr::with_exposed_provenance::<usize>(address).add(at).read() }
 }

@@ -149,12 +149,10 @@ class Capture:
             self._plan.everything = True
             self._before |= session.groups.closure(list(session.groups.by_member), reads)
         self._plain.planned(self._plan.names | reads)
-        for text in session.deferred.lost_among(self._plan.names | reads, session.namespace):
-            _warn(text)
+        _warn(*session.deferred.lost_among(self._plan.names | reads, session.namespace))
         if self._everything() or not self._plain.so_far:
             self._beyond |= self._unnamed.before(self._plan, self._before)
-            for text in session.descriptors.prepare(self._plan.names | reads):
-                _warn(text)
+            _warn(*session.descriptors.prepare(self._plan.names | reads))
             session.places.before(self._scope())
             if self._unnamed.is_foreign or session.libraries.is_called():
                 self._unnamed.holds.clear(self._before, is_first=self._is_looked_at and not self.narrow)
@@ -163,9 +161,9 @@ class Capture:
             session.learn_those(session.groups.by_member if session.groups.cost < LEARN and not self.narrow else self._before)
         FILLING.touched(goes_on=self._beside_cells)
         session.groups.loosen(self._before, self._plan.codes)
-        for text in IDENTITIES.runs(self._plan.codes, session.groups.by_key.values(), self._plan.names | reads, session.namespace):
-            _warn(text)
+        _warn(*IDENTITIES.runs(self._plan.codes, session.groups.by_key.values(), self._plan.names | reads, session.namespace))
         IDENTITIES.let_go()
+        session.fold(session.groups.of(self._before))
         self._is_looked_at = False
 
     def _widen(self, more: Scope, has_imported: bool) -> None:
@@ -592,9 +590,10 @@ def _no_check() -> None:
     pass
 
 
-def _warn(text: str) -> None:
+def _warn(*texts: str) -> None:
     """On the cell's own stderr, and never an error of the cell."""
     try:
-        print(f"nbos: {text}", file=sys.stderr)
+        for text in texts:
+            print(f"nbos: {text}", file=sys.stderr)
     except Exception:  # noqa: BLE001, S110 - the notebook may have replaced sys.stderr
         pass

@@ -18,6 +18,7 @@ from nbos_kernel.graph.walk import Walker
 from nbos_kernel.graph.work import Work
 from nbos_kernel.internal.graph.costs import Costs
 from nbos_kernel.internal.graph.stale import Stale
+from nbos_kernel.internal.objects import folding
 from nbos_kernel.internal.packages.own import OwnPython
 from nbos_kernel.internal.settings.callbacks import Callbacks
 from nbos_kernel.internal.settings.descriptors import BareDescriptors
@@ -147,6 +148,13 @@ class Session:
         for group in list(self.groups.unknown.values()):
             if any(member in members for member in group.members):
                 self.learn(group)
+
+    def fold(self, groups: Iterable[Group], *, with_heaps: bool = False) -> None:
+        """Takes back the dictionaries that looks have given to instances. Those in heaps get one only from a load."""
+        if groups := [it for it in groups if it.facts.classes and (with_heaps or not it.facts.types.isdisjoint(it.facts.classes.values()))]:
+            ends = [*self.codec.by_name, *(entry for it in groups if not with_heaps for entry in it.facts.entries)]
+            values = (value for it in groups for value in self.values(it).values())
+            folding.fold_below(values, {id(cls): cls for it in groups for cls in it.facts.classes.values()}.values(), ends)
 
     def is_outdated(self, member: str) -> bool:
         """Whether this class must not be sent, because it would replace a newer version."""

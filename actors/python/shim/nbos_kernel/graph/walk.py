@@ -20,7 +20,7 @@ from typing import Any, TypeVar
 from nbos_kernel.compat import cloudpickle, stdlib
 from nbos_kernel.internal.kinds import parts
 from nbos_kernel.internal.kinds.identities import IDENTITIES
-from nbos_kernel.internal.objects import scanner
+from nbos_kernel.internal.objects import folding, scanner
 from nbos_kernel.internal.objects.heap import Found, Scan, is_base
 from nbos_kernel.internal.objects.layouts import Sort, likely_sort
 from nbos_kernel.internal.objects.loading import items_of_queue
@@ -305,6 +305,7 @@ class Walker:
         atoms, containers, by_name, share = ATOMS, _CONTAINERS, self._by_name, self.share
         frozen: set[int] = set()
         has_destructor: dict[type, bool] = {}
+        folds: dict[type, bool] = {}
         steps = run = 0
         while stack:
             steps += 1
@@ -369,6 +370,7 @@ class Walker:
                     self._ahead.discard(id(obj))
                 if cls not in has_destructor:
                     has_destructor[cls] = speaks_at_its_end(cls)
+                    folds[cls] = self._is_notebook_class(cls) and folding.folds(cls)
                     self.has_class(cls)
                     facts.speaks |= has_destructor[cls]
                     facts.has_sets |= issubclass(cls, (set, frozenset))
@@ -380,6 +382,8 @@ class Walker:
                     self._below(kind, obj)
                 elif cls in TABLES and len(obj) >= MANY and not getattr(obj, "__dict__", None) and self.cuts(obj):
                     stack.append(getattr(obj, "default_factory", None))
+                elif folds[cls]:  # its dictionary comes and goes, so it must not be a token
+                    self._values([it for it in gc.get_referents(scanner.fold(obj)) if it is not cls])
                 else:
                     stack += [it for it in gc.get_referents(obj) if type(it) not in ATOMS and it is not cls]
 

@@ -19,6 +19,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.compat import cloudpickle
+from nbos_kernel.internal.objects import folding
 from nbos_kernel.kinds import generated
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import ATOMS, covers_attributes, is_notebook_class, own_dict_member
@@ -181,6 +182,8 @@ def fill(cls: Any, attributes: dict[str, Any], whole: tuple[Any, ...] | None) ->
             cls.__abstractmethods__ = attributes["__abstractmethods__"]  # `type` keeps a flag beside it
     for subclass in registered:
         cls.register(subclass)
+    if whole is not None:
+        folding.share_keys(cls)
     if whole is not None and SOURCES.met_another:
         generated.renew(cls)  # now: variables that follow may have instances as keys
 

@@ -17,6 +17,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
+from nbos_kernel.internal.objects import folding
 from nbos_kernel.objects.classify import ATOMS, covers_attributes, is_notebook_class
 from nbos_kernel.objects.kind import stays
 from nbos_kernel.stored import stored
@@ -243,7 +244,7 @@ def hashable(cls: type, base: type, attributes: dict[str, Any], slots: dict[str,
     """With what its hash may depend on, before it can become a key of something that hangs from it."""
     made = instance(cls, base, *arguments)
     if attributes:
-        _attributes(made).update(attributes)
+        folding.fill(_attributes(made), attributes)
     for name, value in slots.items():
         object.__setattr__(made, name, value)
     return made
@@ -257,9 +258,7 @@ def set_instance(obj: Any, state: tuple[Any, Any, Any, bool]) -> None:
         if shared and not covers_attributes(cls):
             object.__setattr__(obj, "__dict__", attributes)
         else:
-            own = _attributes(obj)
-            own.clear()
-            own.update(attributes)
+            folding.fill(_attributes(obj), attributes)
     for name, value in (slots or {}).items():
         object.__setattr__(obj, name, value)
     if content is not None:

@@ -231,6 +231,7 @@ class Holds:
     def _count(self, group: Group) -> tuple[dict[int, Any], Counter[int], set[int]] | None:
         """The group's objects, their references to each other, and those that lie in no object of a library. None if they are too many."""
         classes = [group.facts.classes.get(it.removeprefix(CLASS_PREFIX)) for it in group.members if is_class(it)]
+        self._session.fold([group])
         attributes = [it for cls in classes if cls is not None for it in list(vars(cls).values())]
         work = [(it, True) for it in (*map(self._session.namespace.get, group.names), *attributes)]
         objects, inner, own, tokens = dict[int, Any](), Counter(map(id, attributes)), set[int](), set(group.facts.tokens)

@@ -13,7 +13,7 @@ from itertools import chain
 from types import SimpleNamespace
 from typing import Any, NamedTuple
 
-from nbos_kernel.internal.objects import orders
+from nbos_kernel.internal.objects import folding, orders
 from nbos_kernel.internal.objects.layouts import DESCRIBERS, Layout, Sort, to_copy
 from nbos_kernel.internal.objects.scanner import BLOCK
 from nbos_kernel.objects.classify import ATOMS
@@ -247,7 +247,7 @@ def _raw(it: Any, items: Any = None, attributes: Any = None) -> Any:
     if items:
         dict.update(it, zip(items[::2], items[1::2])) if isinstance(it, dict) else list.extend(it, items)
     if attributes:
-        object.__setattr__(it, "__dict__", attributes)
+        object.__getattribute__(it, "__dict__").update(attributes.items())  # as in `folding.fill`
 
 
 def _empty(node: Any, layout: Layout) -> None:
@@ -260,4 +260,4 @@ def _empty(node: Any, layout: Layout) -> None:
     if cls is SimpleNamespace:
         vars(node).clear()
     elif layout.has_attributes:
-        object.__setattr__(node, "__dict__", {})
+        folding.empty(node)

@@ -3,22 +3,32 @@
 from __future__ import annotations
 
 import ctypes
+import sys
 from collections.abc import Callable
 from typing import Any
 
+from nbos_kernel.compat import inline
 from nbos_kernel.internal.wire.native import LIBRARY
 
 # `BLOCK` in `numbers.rs`.
 BLOCK = 8192
 IS_LOADED = LIBRARY is not None
+FOLDS = IS_LOADED and inline.KEYS_AT is not None
 
 if LIBRARY is not None:
     _serve = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.py_object)(("nbos_objects", LIBRARY))
     _find: Callable[[int], int] = ctypes.PYFUNCTYPE(ctypes.c_int64, ctypes.c_size_t)(("nbos_objects_find", LIBRARY))
     # A `PyMethodDef` has a name, a function, its flags (`METH_O`) and a docstring.
-    _NAME = ctypes.create_string_buffer(b"if_met")
-    _IF_MET = (ctypes.c_void_p * 4)(ctypes.addressof(_NAME), ctypes.cast(LIBRARY.nbos_objects_if_met, ctypes.c_void_p), 8, None)
+    _NAME = ctypes.create_string_buffer(b"scanner")
+    _IF_MET, _FOLD = (
+        (ctypes.c_void_p * 4)(ctypes.addressof(_NAME), ctypes.cast(it, ctypes.c_void_p), 8, None)
+        for it in (LIBRARY.nbos_objects_if_met, LIBRARY.nbos_objects_fold)
+    )
     _bind = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.c_void_p, ctypes.py_object, ctypes.c_void_p)(("PyCFunction_NewEx", ctypes.pythonapi))
+    # This takes an instance of a class that `folding.folds`, and gives it back.
+    fold: Callable[[Any], Any] = _bind(_FOLD, [], None)
+    if FOLDS:
+        _serve([b"inline", sys.version_info.minor, inline.KEYS_AT, dict])
 
 
 class Refused(BaseException):

@@ -1,0 +1,71 @@
+"""Keeps the attributes of the user's instances as fast as in a plain kernel. The scanner's ``inline.rs`` says why they would not be."""
+
+from __future__ import annotations
+
+import dis
+import sys
+from collections import OrderedDict, defaultdict, deque
+from collections.abc import Iterable
+from contextlib import suppress
+from types import CellType, FunctionType, MethodType, SimpleNamespace
+from typing import Any
+
+from nbos_kernel.internal.objects import layouts, scanner
+from nbos_kernel.objects.classify import is_notebook_class
+
+_PASSED = (list, tuple, dict, set, frozenset, deque, defaultdict, OrderedDict, SimpleNamespace, MethodType, CellType)
+_STORE = dis.opmap["STORE_ATTR"]
+# Python shares at most 30 keys, and needs room for those that other code sets.
+_KEYS = 26
+
+
+def folds(cls: Any) -> bool:
+    """A base that answers for attributes, as torch's `Module` does, asks for the dictionary all the time."""
+    if not scanner.FOLDS or layouts.to_compare(cls).sort is not layouts.Sort.INSTANCE or not cls.__dictoffset__:
+        return False
+    return all(is_notebook_class(it) for it in cls.__mro__[:-1] if "__setattr__" in vars(it) or "__getattr__" in vars(it))
+
+
+def fold_below(roots: Iterable[Any], classes: Iterable[type], ends: Iterable[int]) -> None:
+    """Folds the instances of these classes. The search passes through them and through containers, and skips the objects at `ends`."""
+    with suppress(Exception, scanner.Refused):  # a metaclass may raise, and only speed is at stake
+        own = {id(it): folds(it) for it in classes if not issubclass(it, type)}
+        if folded := [key for key in own if own[key]]:
+            scanner.call(b"fold", list(roots), folded, [*map(id, _PASSED), *own.keys() - folded], list(ends))
+
+
+def share_keys(cls: Any) -> None:
+    """Tells a loaded class the attributes that its methods set. Python learns them from the first instances, which a load leaves empty."""
+    with suppress(Exception):  # an abstract class has no instances
+        if folds(cls):
+            names: list[str] = list(getattr(cls, "__dataclass_fields__", ()))
+            for method in (it for base in cls.__mro__ for it in vars(base).values() if type(it) is FunctionType):
+                code = method.__code__.co_code
+                stored = [method.__code__.co_names[at] for operation, at in zip(code[::2], code[1::2]) if operation == _STORE]
+                names = stored + names if method.__name__ == "__init__" else names + stored
+            # A key with the name of a method would slow its calls.
+            names = [it for it in dict.fromkeys(names) if not any(callable(vars(base).get(it)) for base in cls.__mro__)]
+            first = object.__new__(cls)
+            fill(object.__getattribute__(first, "__dict__"), dict.fromkeys(names[:_KEYS]))
+
+
+def empty(it: Any) -> None:
+    """Removes the attributes of an instance. A dictionary that something else has too keeps them."""
+    if _holders(it) > _ALONE or type(own := object.__getattribute__(it, "__dict__")) is not dict:
+        object.__setattr__(it, "__dict__", {})
+    else:
+        fill(own, {})
+
+
+def _holders(it: Any) -> int:
+    return sys.getrefcount(object.__getattribute__(it, "__dict__"))
+
+
+_ALONE = _holders(SimpleNamespace())
+
+
+def fill(own: dict[Any, Any], attributes: dict[Any, Any]) -> None:
+    """Gives the dictionary of an instance this content. `clear`, and `update` with a dictionary, would take the shared keys from it."""
+    for name in list(own) if own else ():
+        del own[name]
+    own.update(attributes.items())
