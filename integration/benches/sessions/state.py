@@ -43,9 +43,22 @@ ARRAYS = f"import numpy as np; first = np.random.rand({2**25 * SIZE // 1000}); a
 ARRAY_CELLS = ("arrays[3][:5].sum()", "(lambda it: it[7][9])(arrays)", "arrays[5][1000] += 1")
 SHARING = "import random; train, shuffled = rows[: len(rows) * 4 // 5], random.sample(rows, len(rows))"
 RECORD_CELLS = ("rows[5]['name']", "next(iter(train))['id']", "shuffled[9]['score'] += 1")
+PARTICLES = """
+class Particle:
+    def __init__(self, x):
+        self.x, self.speed = x, 0.5
+    def step(self, seconds):
+        self.x += self.speed * seconds
+few, many = [Particle(0.0) for _ in range(100)], [Particle(0.0) for _ in range(10_000)]
+def simulate(particles):
+    for _ in range(2_000_000 // len(particles)):
+        for it in particles:
+            it.step(0.1)
+"""
 # Each loop has its preparation.
 LOOPS = {
     "a loop of pure Python": ("counts = {}", "for i in range(2_000_000):\n    counts[i % 5000] = counts.get(i % 5000, 0) + i"),
+    "a loop over objects of an earlier cell": (PARTICLES, "simulate(few), simulate(many)"),
     "a training loop": (f"import torch; N = 100\n{MAKE_MLP}", "for _ in range(40):\n" + textwrap.indent(ADAM_STEP, "    ")),
 }
 

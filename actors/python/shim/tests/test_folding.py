@@ -5,7 +5,7 @@ import random
 import sys
 
 import pytest
-from beside import CRASH, MOVE, check_beside_plain
+from beside import CRASH, MOVE, check_beside_plain, with_library
 
 from nbos_kernel.internal.objects import layouts, scanner
 from nbos_kernel.internal.objects.heap import rules
@@ -44,6 +44,26 @@ def test_instances_get_no_dictionary(count):
 def test_a_dictionary_that_the_notebook_has_stays_that_of_its_instance(count):
     made, shown = f"items = [Plain(n) for n in range({count})]", "own['first'] += 1; items[0].first, own is vars(items[0])"
     check_beside_plain([CLASSES, made, "items[0].first", "own = vars(items[0])", shown, CRASH, shown, MOVE, shown])
+
+
+def test_instances_of_a_library_get_no_dictionary(tmp_path):
+    made, shown = "items = [lib.Derived(1), lib.Record(2)]", "items[0].first += 1; lib.with_dict([*items, items[0].fourth])"
+    check_beside_plain([with_library(tmp_path, CLASSES), made, shown, shown, CRASH, shown])
+
+
+def test_python_speeds_up_the_same_instructions():
+    made = """
+import dis
+class Counter:
+    def __init__(self): self.count = 0
+    def add(self, step=1): self.count += step
+    @property
+    def value(self): return self.count
+def use(): counter.add(), counter.add(2), counter.value, Counter()
+counter = Counter()
+"""
+    shown = "for _ in range(5000): use()\n[it.opname for code in (use, Counter.add) for it in dis.get_instructions(code, adaptive=True)]"
+    check_beside_plain([made, shown, shown, CRASH, shown])
 
 
 def signature(it):

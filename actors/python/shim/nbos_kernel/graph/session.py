@@ -151,10 +151,11 @@ class Session:
 
     def fold(self, groups: Iterable[Group], *, with_heaps: bool = False) -> None:
         """Takes back the dictionaries that looks have given to instances. Those in heaps get one only from a load."""
-        if groups := [it for it in groups if it.facts.classes and (with_heaps or not it.facts.types.isdisjoint(it.facts.classes.values()))]:
+        if groups := [it for it in groups if any(map(folding.folds, it.facts.types)) or (with_heaps and it.facts.entries)]:
+            own = [cls for it in groups for cls in it.facts.classes.values()]
+            classes = [*own, *(cls for it in groups for cls in it.facts.types)]
             ends = [*self.codec.by_name, *(entry for it in groups if not with_heaps for entry in it.facts.entries)]
-            values = (value for it in groups for value in self.values(it).values())
-            folding.fold_below(values, {id(cls): cls for it in groups for cls in it.facts.classes.values()}.values(), ends)
+            folding.fold_below((value for it in groups for value in self.values(it).values()), classes, own, ends)
 
     def is_outdated(self, member: str) -> bool:
         """Whether this class must not be sent, because it would replace a newer version."""

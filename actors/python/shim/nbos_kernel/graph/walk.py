@@ -305,7 +305,6 @@ class Walker:
         atoms, containers, by_name, share = ATOMS, _CONTAINERS, self._by_name, self.share
         frozen: set[int] = set()
         has_destructor: dict[type, bool] = {}
-        folds: dict[type, bool] = {}
         steps = run = 0
         while stack:
             steps += 1
@@ -370,7 +369,6 @@ class Walker:
                     self._ahead.discard(id(obj))
                 if cls not in has_destructor:
                     has_destructor[cls] = speaks_at_its_end(cls)
-                    folds[cls] = self._is_notebook_class(cls) and folding.folds(cls)
                     self.has_class(cls)
                     facts.speaks |= has_destructor[cls]
                     facts.has_sets |= issubclass(cls, (set, frozenset))
@@ -382,7 +380,7 @@ class Walker:
                     self._below(kind, obj)
                 elif cls in TABLES and len(obj) >= MANY and not getattr(obj, "__dict__", None) and self.cuts(obj):
                     stack.append(getattr(obj, "default_factory", None))
-                elif folds[cls]:  # its dictionary comes and goes, so it must not be a token
+                elif folding.folds(cls):  # its dictionary comes and goes, so it must not be a token
                     self._values([it for it in gc.get_referents(scanner.fold(obj)) if it is not cls])
                 else:
                     stack += [it for it in gc.get_referents(obj) if type(it) not in ATOMS and it is not cls]

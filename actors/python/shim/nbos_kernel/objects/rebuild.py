@@ -12,7 +12,7 @@ import types
 import weakref
 from typing import Any
 
-from nbos_kernel.compat import cloudpickle
+from nbos_kernel.compat import cloudpickle, function_versions
 from nbos_kernel.objects import codes
 from nbos_kernel.objects.originals import original
 from nbos_kernel.objects.pins import BOOK, Pin
@@ -135,6 +135,7 @@ def set_function(func: types.FunctionType, state: dict[str, Any]) -> None:
         _set_evaluated(func, state.pop("__annotate__"), state.pop("__annotations__"))
     for name, attribute in state.items():
         setattr(func, name, attribute)
+    function_versions.as_defined(func)
 
 
 def _set_evaluated(func: Any, annotate: types.FunctionType, evaluated: dict[str, Any]) -> None:

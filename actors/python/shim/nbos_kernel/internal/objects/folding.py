@@ -1,8 +1,9 @@
-"""Keeps the attributes of the user's instances as fast as in a plain kernel. The scanner's ``inline.rs`` says why they would not be."""
+"""Keeps the attributes of instances as fast as in a plain kernel. The scanner's ``inline.rs`` says why they would not be."""
 
 from __future__ import annotations
 
 import dis
+import functools
 import sys
 from collections import OrderedDict, defaultdict, deque
 from collections.abc import Iterable
@@ -12,6 +13,7 @@ from typing import Any
 
 from nbos_kernel.internal.objects import layouts, scanner
 from nbos_kernel.objects.classify import is_notebook_class
+from nbos_kernel.objects.libraries import library_of
 
 _PASSED = (list, tuple, dict, set, frozenset, deque, defaultdict, OrderedDict, SimpleNamespace, MethodType, CellType)
 _STORE = dis.opmap["STORE_ATTR"]
@@ -19,25 +21,33 @@ _STORE = dis.opmap["STORE_ATTR"]
 _KEYS = 26
 
 
+@functools.lru_cache(maxsize=4096)
 def folds(cls: Any) -> bool:
+    """Known libraries do their work in compiled code, so their instances are left alone."""
+    with suppress(Exception):  # a metaclass may refuse anything
+        return scanner.FOLDS and bool(is_notebook_class(cls) or library_of(cls)) and _is_plain(cls)
+    return False
+
+
+def _is_plain(cls: Any) -> bool:
     """A base that answers for attributes, as torch's `Module` does, asks for the dictionary all the time."""
-    if not scanner.FOLDS or layouts.to_compare(cls).sort is not layouts.Sort.INSTANCE or not cls.__dictoffset__:
+    if layouts.to_compare(cls).sort is not layouts.Sort.INSTANCE or not cls.__dictoffset__:
         return False
     return all(is_notebook_class(it) for it in cls.__mro__[:-1] if "__setattr__" in vars(it) or "__getattr__" in vars(it))
 
 
-def fold_below(roots: Iterable[Any], classes: Iterable[type], ends: Iterable[int]) -> None:
-    """Folds the instances of these classes. The search passes through them and through containers, and skips the objects at `ends`."""
+def fold_below(roots: Iterable[Any], classes: Iterable[type], own: Iterable[type], ends: Iterable[int]) -> None:
+    """The search passes through folded instances, containers and instances of the user's `own` classes. It skips those at `ends`."""
     with suppress(Exception, scanner.Refused):  # a metaclass may raise, and only speed is at stake
-        own = {id(it): folds(it) for it in classes if not issubclass(it, type)}
-        if folded := [key for key in own if own[key]]:
-            scanner.call(b"fold", list(roots), folded, [*map(id, _PASSED), *own.keys() - folded], list(ends))
+        if folded := set(filter(folds, classes)):
+            passed = {*_PASSED, *(it for it in own if not issubclass(it, type))} - folded
+            scanner.call(b"fold", list(roots), [*map(id, folded)], [*map(id, passed)], list(ends))
 
 
 def share_keys(cls: Any) -> None:
     """Tells a loaded class the attributes that its methods set. Python learns them from the first instances, which a load leaves empty."""
     with suppress(Exception):  # an abstract class has no instances
-        if folds(cls):
+        if scanner.FOLDS and _is_plain(cls):
             names: list[str] = list(getattr(cls, "__dataclass_fields__", ()))
             for method in (it for base in cls.__mro__ for it in vars(base).values() if type(it) is FunctionType):
                 code = method.__code__.co_code
