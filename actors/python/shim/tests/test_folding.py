@@ -46,6 +46,20 @@ def test_a_dictionary_that_the_notebook_has_stays_that_of_its_instance(count):
     check_beside_plain([CLASSES, made, "items[0].first", "own = vars(items[0])", shown, CRASH, shown, MOVE, shown])
 
 
+def test_instances_are_found_in_every_holder():
+    made = """
+import collections, numpy, queue
+class Registry: all = [Plain(0)]
+def default(it=Plain(0)): return it
+inner, jobs = (lambda it: lambda: it)(Plain(0)), queue.Queue()
+jobs.put(Plain(0))
+small, large = (numpy.array([Plain(n) for n in range(count)]) for count in (9, 3000))
+line = collections.deque(map(Plain, range(3000)))
+"""
+    shown = "[with_dict(it) for it in (Registry.all, [default()], [inner()], jobs.queue, small, large, line)]"
+    check_beside_plain([CLASSES, made, shown, lambda it: it.manifest.barrier(it.here), shown, CRASH, shown])
+
+
 def test_instances_of_a_library_get_no_dictionary(tmp_path):
     made, shown = "items = [lib.Derived(1), lib.Record(2)]", "items[0].first += 1; lib.with_dict([*items, items[0].fourth])"
     check_beside_plain([with_library(tmp_path, CLASSES), made, shown, shown, CRASH, shown])

@@ -62,7 +62,7 @@ pub(super) fn serve(request: Object) -> Result<Owned> {
         }
         (b"addresses", _) => return addresses(argument, request.list_item(2)?.class(), request.list_item(3)?.class()),
         (b"inline", _) => inline::switch_on(index(argument)?, index(request.list_item(2)?)?, request.list_item(3)?),
-        (b"fold", None) => inline::fold_below(request)?,
+        (b"fold", None) => return inline::fold_below(request),
         (b"unexplained", None) => return unexplained(request),
         (b"fingerprint", None) => {
             let mut fingerprint = Fingerprint::new(&state.numbers, Reader::new(argument)?)?;

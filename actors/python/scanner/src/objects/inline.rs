@@ -11,7 +11,7 @@ use std::sync::OnceLock;
 use super::Result;
 use super::memory::{Addresses, Map, Push};
 use super::reader::integers;
-use super::sys::{Object, Py_DecRef, word};
+use super::sys::{Object, Owned, Py_DecRef, word};
 
 /// The places of `tp_basicsize` and `tp_flags` among the words of a class, and two of the flags.
 const SIZE_AT: usize = 4;
@@ -150,17 +150,26 @@ pub(super) fn fold(it: Object) -> Option<()> {
     Some(())
 }
 
-/// The request has a list of roots, and the addresses of the classes to fold, of the classes to pass through, and of the objects to skip.
-pub(super) fn fold_below(request: Object) -> Result {
-    let (mut classes, mut met, mut waiting) = (Map::default(), Addresses::default(), Vec::new());
-    let mut ends = Map::default();
-    for (at, folds) in [(2, true), (3, false)] {
-        integers(request.list_item(at)?).try_for_each(|class| classes.try_push((class as usize, folds)))?;
+/// What the search does with the instances of a class.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    Pass,
+    Fold,
+    /// The shim knows better than the collector where it leads.
+    HandBack,
+}
+
+/// The request has a list of roots, the addresses of the objects to skip, and the addresses of the classes of each [`Role`].
+pub(super) fn fold_below(request: Object) -> Result<Owned> {
+    let (mut roles, mut ends, mut met) = (Map::default(), Map::default(), Addresses::default());
+    integers(request.list_item(2)?).try_for_each(|it| ends.try_push((it as usize, ())))?;
+    for (at, role) in (3..).zip([Role::Pass, Role::Fold, Role::HandBack]) {
+        integers(request.list_item(at)?).try_for_each(|class| roles.try_push((class as usize, role)))?;
     }
-    integers(request.list_item(4)?).try_for_each(|it| ends.try_push((it as usize, ())))?;
+    let (mut waiting, rest) = (Vec::new(), Owned::list([])?);
     request.list_item(1)?.referents(&mut waiting)?;
     while let Some(it) = waiting.pop() {
-        let Some(folds) = classes.get(&it.class().address()) else {
+        let Some(&role) = roles.get(&it.class().address()) else {
             continue;
         };
         if ends.contains_key(&it.address()) || it.references() > 1 && met.get(it.address()).is_some() {
@@ -169,12 +178,15 @@ pub(super) fn fold_below(request: Object) -> Result {
         if it.references() > 1 {
             met.set(it.address(), 0)?;
         }
-        if *folds {
+        if role == Role::Fold {
             fold(it);
         }
-        it.referents(&mut waiting)?;
+        match role {
+            Role::HandBack => rest.append(it)?,
+            _ => it.referents(&mut waiting)?,
+        }
     }
-    Ok(())
+    Ok(rest)
 }
 
 #[inline(always)]

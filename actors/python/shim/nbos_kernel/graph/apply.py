@@ -428,7 +428,7 @@ class Apply:
         made.received, made.layouts = body.fingerprint(), group["buffers"][body.pieces :]
         made.pinned_names, made.pins = session.pinned_below(made, pins), pins
         groups.add(made)
-        session.fold([made], with_heaps=True)
+        session.unfolded.add(made.key)
         CONSTANTS.loaded(members, session.namespace)
 
     def _adopt(self, heap: Loaded, walker: Walker) -> None:

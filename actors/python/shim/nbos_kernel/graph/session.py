@@ -7,6 +7,7 @@ import gc
 import sys
 import warnings
 from collections.abc import Callable, Collection, Iterable
+from contextlib import suppress
 from typing import Any
 
 from nbos_kernel.gpu.cuda import CUDA, CudaRandom
@@ -106,6 +107,8 @@ class Session:
         self.outdated: dict[str, list[str]] = {}
         # Functions that this version of Python cannot have, by name, with the reason. The next cell's stderr tells about them.
         self.lost: dict[str, str] = {}
+        # The keys of the groups whose heaps Python has read or loaded since `fold`. The scanner leaves no dictionaries there.
+        self.unfolded: set[str] = set()
 
     def ready(self) -> None:
         """The kernel serves: what IPython holds now is the kernel's own."""
@@ -149,13 +152,20 @@ class Session:
             if any(member in members for member in group.members):
                 self.learn(group)
 
-    def fold(self, groups: Iterable[Group], *, with_heaps: bool = False) -> None:
-        """Takes back the dictionaries that looks have given to instances. Those in heaps get one only from a load."""
-        if groups := [it for it in groups if any(map(folding.folds, it.facts.types)) or (with_heaps and it.facts.entries)]:
-            own = [cls for it in groups for cls in it.facts.classes.values()]
-            classes = [*own, *(cls for it in groups for cls in it.facts.types)]
-            ends = [*self.codec.by_name, *(entry for it in groups if not with_heaps for entry in it.facts.entries)]
-            folding.fold_below((value for it in groups for value in self.values(it).values()), classes, own, ends)
+    def fold(self, groups: Iterable[Group]) -> None:
+        """Takes back the dictionaries that nbos has given to instances."""
+        chosen, classes, ends = [], set[Any](), list(self.codec.by_name)
+        for group in groups:
+            facts, with_heap = group.facts, group.key in self.unfolded
+            self.unfolded.discard(group.key)
+            with suppress(Exception):  # a metaclass may refuse to be hashed
+                if any(map(folding.folds, own := {*facts.types, *facts.classes.values()} if with_heap else facts.types)):
+                    chosen.append(group)
+                    classes |= own
+                    ends += () if with_heap else facts.entries
+        if chosen:
+            values = (value for it in chosen for value in self.values(it).values())
+            folding.fold_below(values, classes, ends + self.codec.singletons.of_any_class())
 
     def is_outdated(self, member: str) -> bool:
         """Whether this class must not be sent, because it would replace a newer version."""

@@ -247,6 +247,7 @@ class Check:
     def _describe(self, group: Group) -> Description:
         session = self._session
         session.codec.refresh()
+        session.unfolded.add(group.key)
         describer = Describer(session.namespace, session.codec.by_name | self._own.names, is_outline=size_of(group) > LARGE)
         with collector.held(), neutral():
             return describer.describe(self.ledger.travelling(group), self._give_way)

@@ -109,6 +109,7 @@ class Trial:
         return work
 
     def _group(self, group: Group) -> Part:
+        self._session.unfolded.add(group.key)
         payload = self._session.codec.dump_isolated(self._session.values(group), group.facts, None)
         part = _part(group.key, group.names, RANK_DEFINITIONS if any(map(is_class, group.members)) else RANK_VARIABLES, payload)
         if self._is_thorough or size_of(group) <= LARGE:

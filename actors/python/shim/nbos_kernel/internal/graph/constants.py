@@ -64,6 +64,7 @@ class Constants:
             if constants := [it for it in constants if group.facts.classes or type(it) is not comparisons.Attribute]:
                 with suppress(Exception):  # a thread may change a container meanwhile, and the hash of a key may raise
                     changed.update(group.members if _Search(constants, session).replaces_in(session.values(group)) else ())
+                session.unfolded.add(key)
         return changed
 
     def _of_notebook(self, session: Session) -> list[Any]:

@@ -12,10 +12,13 @@ from types import CellType, FunctionType, MethodType, SimpleNamespace
 from typing import Any
 
 from nbos_kernel.internal.objects import layouts, scanner
-from nbos_kernel.objects.classify import is_notebook_class
+from nbos_kernel.internal.objects.orders import own_parts
+from nbos_kernel.objects.classify import is_a, is_notebook_class
 from nbos_kernel.objects.libraries import library_of
 
-_PASSED = (list, tuple, dict, set, frozenset, deque, defaultdict, OrderedDict, SimpleNamespace, MethodType, CellType)
+_PASSED = (list, tuple, dict, set, frozenset, deque, defaultdict, OrderedDict, SimpleNamespace, MethodType, CellType, functools.partial)
+# The search goes through so many levels of closures and arrays.
+_ROUNDS = 3
 _STORE = dis.opmap["STORE_ATTR"]
 # Python shares at most 30 keys, and needs room for those that other code sets.
 _KEYS = 26
@@ -36,12 +39,23 @@ def _is_plain(cls: Any) -> bool:
     return all(is_notebook_class(it) for it in cls.__mro__[:-1] if "__setattr__" in vars(it) or "__getattr__" in vars(it))
 
 
-def fold_below(roots: Iterable[Any], classes: Iterable[type], own: Iterable[type], ends: Iterable[int]) -> None:
-    """The search passes through folded instances, containers and instances of the user's `own` classes. It skips those at `ends`."""
-    with suppress(Exception, scanner.Refused):  # a metaclass may raise, and only speed is at stake
-        if folded := set(filter(folds, classes)):
-            passed = {*_PASSED, *(it for it in own if not issubclass(it, type))} - folded
-            scanner.call(b"fold", list(roots), [*map(id, folded)], [*map(id, passed)], list(ends))
+def fold_below(values: Iterable[Any], classes: Iterable[Any], ends: list[int]) -> None:
+    """Folds the instances of these classes below the values of members. The search skips the objects at `ends`."""
+    with suppress(Exception, scanner.Refused):  # only speed is at stake
+        passed = [*_PASSED, *filter(_is_passed, classes)]
+        handed_back = FunctionType, getattr(sys.modules.get("numpy"), "ndarray", FunctionType)
+        roles = [list(map(id, it)) for it in (passed, filter(folds, passed), handed_back)]
+        roots = [it for value in values for it in (own_parts(value) if is_a(value, type) else [value])]
+        for _ in range(_ROUNDS):
+            rest, roots = scanner.call(b"fold", roots, ends, *roles) if roots else [], []
+            for it in rest:
+                roots += own_parts(it) if type(it) is FunctionType else it.ravel().tolist() if it.dtype.kind == "O" else ()
+            ends += map(id, rest)
+
+
+@functools.lru_cache(maxsize=4096)
+def _is_passed(cls: Any) -> bool:
+    return layouts.is_all_python(cls) or bool(cls.__dictoffset__ and layouts.is_only_attributes(cls))
 
 
 def share_keys(cls: Any) -> None:

@@ -13,6 +13,7 @@ from typing import Any
 
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.settings import statements
+from nbos_kernel.settings.modules import is_made_here
 
 _IS, _GLOBAL = dis.opmap["IS_OP"], dis.opmap["LOAD_GLOBAL"]
 # The zeros are the caches of the instruction that loads the right operand.
@@ -84,7 +85,8 @@ def of_functions(members: Iterable[Any], owner: type | None = None) -> list[Any]
     for member in list(members):
         it = member.fget if type(member) is property else member.__func__ if type(member) in (staticmethod, classmethod) else member
         if type(it) is FunctionType:
-            found += [value_of(operand, it.__globals__, owner) for operand in operands(it.__code__)]
+            values = [value_of(operand, it.__globals__, owner) for operand in operands(it.__code__)]
+            found += [value for value in values if type(value) is not Attribute or is_made_here(it)]
     return [it for it in found if it is not None]
 
 
