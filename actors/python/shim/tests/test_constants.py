@@ -41,6 +41,13 @@ NOTEBOOKS = {
         "rules, goal = [Term('Sells'), Term('Owns')], Term('Owns')",
         "[it.fits(goal) for it in rules], rules[0].fits(Term('Sells'))",
     ],
+    "one of equal tuples": [
+        "points = [(n % 3, 0) for n in range(3000)]; best = points[4]\ndef others(): return [it for it in points if it is not best]",
+        "len(others())",
+    ],
+    "a chosen tuple": ["points = [(n, 0) for n in range(4)]; best = max(points)", "[it for it in points if it is not best]"],
+    "two equal tuples": ["a = (1, 2); b = tuple([1, 2]); c = a", "a is b, c is a"],
+    "a constant and an equal tuple": ["A = (1, 2); b = tuple([1, 2])", "[it is A for it in (A, b)]"],
     "two variables": ["a = 1000; b = int('1000'); both = [b]", "a is b, both[0] is a"],
     "values that only seem equal": [
         "ZERO, ONE = 0.0, (1,); near = [-0.0, 0, (1.0,), (True,)]",

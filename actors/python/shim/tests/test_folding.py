@@ -80,6 +80,11 @@ counter = Counter()
     check_beside_plain([made, shown, shown, CRASH, shown])
 
 
+def test_a_load_leaves_alone_what_a_class_gives_for_its_dictionary():
+    made = "class Odd:\n    shared = {'a': 1}\n    __dict__ = property(lambda self: self.shared)\n    def set(self): self.b = 2"
+    check_beside_plain([made, CRASH, "Odd.shared"])
+
+
 def signature(it):
     return scanner.call(b"fingerprint", rules(layouts.to_compare, Singletons(), [], lambda: None), [it], list, [], False, [], [])
 

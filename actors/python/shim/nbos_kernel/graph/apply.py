@@ -8,7 +8,7 @@ import gc
 import io
 import sys
 from collections.abc import Callable, Iterable, Iterator
-from types import CodeType
+from types import CodeType, ModuleType
 from typing import Any
 
 from ipykernel.iostream import OutStream
@@ -354,8 +354,8 @@ class Apply:
                 session.lost[_ORDER + name] = f"NB0948: a set in '{name}' has the same items as before, but in another order"
         # A pickle refers back to a string that it has written. So the name of a variable and that of its module have to be one object here,
         # as they are where a cell imported it; else this host's next look takes the module for changed.
-        # Code also finds a variable faster by an interned name.
-        variables = {sys.intern(name): CodeType if value is Unmarked else value for name, value in variables.items()}
+        variables = {sys.intern(name) if type(value) is ModuleType else name: value for name, value in variables.items()}
+        variables = {name: CodeType if value is Unmarked else value for name, value in variables.items()}
         pins = list(BOOK.loaded)
         for cls in map(rebuild.class_by_id, made):
             if issubclass(cls, Kind):
@@ -389,7 +389,7 @@ class Apply:
         session = self._session
         if type(value) is str and len(value) < SHARED_BYTES:
             value = sys.intern(value)  # as constants of source are: equal ones are one object
-        session.namespace[name] = value
+        session.namespace[sys.intern(name)] = value  # code finds an interned name faster
         if not is_absent(value):
             session.bindings.note(name, id(value))
         if history.OUTPUT_NAME.match(name):

@@ -112,8 +112,12 @@ class _Search:
 
     def replaces_in(self, values: dict[str, Any]) -> bool:
         namespace, codec = self._session.namespace, self._session.codec
+        # A tuple keeps its identity within its own group, so an equal one there is no copy.
+        self._tuples = [it for it in self._tuples if id(it) not in map(id, values.values())]
         found = self._copies((name, it) for name, it in values.items() if name in namespace and not name.isupper())
-        namespace.update(found)
+        # Two variables with one tuple would be one group.
+        named = set(map(id, list(namespace.values()))) if found else ()
+        namespace.update(found := [(name, it) for name, it in found if type(it) in ATOMS or id(it) not in named])
         work, seen, has_replaced = list(values.values()), set(codec.by_name), bool(found)
         # Most compared attributes hold no words, which a sample shows.
         while work and (self._types or has_replaced or len(seen) < _SAMPLE):

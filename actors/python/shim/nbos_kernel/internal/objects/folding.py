@@ -8,7 +8,7 @@ import sys
 from collections import OrderedDict, defaultdict, deque
 from collections.abc import Iterable
 from contextlib import suppress
-from types import CellType, FunctionType, MethodType, SimpleNamespace
+from types import CellType, FunctionType, GetSetDescriptorType, MethodType, SimpleNamespace
 from typing import Any
 
 from nbos_kernel.internal.objects import layouts, scanner
@@ -61,8 +61,8 @@ def _is_passed(cls: Any) -> bool:
 def share_keys(cls: Any) -> None:
     """Tells a loaded class the attributes that its methods set. Python learns them from the first instances, which a load leaves empty."""
     with suppress(Exception):  # an abstract class has no instances
-        if scanner.FOLDS and _is_plain(cls):
-            names: list[str] = list(getattr(cls, "__dataclass_fields__", ()))
+        if scanner.FOLDS and _is_plain(cls) and not any(map(_has_own_dict, cls.__mro__)):
+            names: list[str] = list(vars(cls).get("__dataclass_fields__", ()))
             for method in (it for base in cls.__mro__ for it in vars(base).values() if type(it) is FunctionType):
                 code = method.__code__.co_code
                 stored = [method.__code__.co_names[at] for operation, at in zip(code[::2], code[1::2]) if operation == _STORE]
@@ -71,6 +71,10 @@ def share_keys(cls: Any) -> None:
             names = [it for it in dict.fromkeys(names) if not any(callable(vars(base).get(it)) for base in cls.__mro__)]
             first = object.__new__(cls)
             fill(object.__getattribute__(first, "__dict__"), dict.fromkeys(names[:_KEYS]))
+
+
+def _has_own_dict(cls: type) -> bool:
+    return "__dict__" in vars(cls) and type(vars(cls)["__dict__"]) is not GetSetDescriptorType
 
 
 def empty(it: Any) -> None:

@@ -20,6 +20,8 @@ _IS, _GLOBAL = dis.opmap["IS_OP"], dis.opmap["LOAD_GLOBAL"]
 _COMPARISON = re.compile(rb"[\x%02x\x%02x]\0*\x%02x" % (_GLOBAL, dis.opmap["LOAD_ATTR"], _IS))
 # An operand is a variable with its attributes, or a text of the source. The variable is empty if it is local, as ``self`` is.
 Operand = tuple[str, ...] | str
+# This in place of an attribute says that only a tuple counts, as in ``point is not nearest``.
+_IF_TUPLE = "()"
 
 
 class Attribute(str):
@@ -39,7 +41,7 @@ def operands(code: CodeType) -> Iterator[Operand]:
 
 @functools.lru_cache(maxsize=4096)
 def _own_operands(code: CodeType) -> list[Operand]:
-    """A cell's own ``a is b`` asks about two variables, so there only a name in capitals or an attribute counts as a constant."""
+    """A cell's own ``a is b`` asks about two variables, so there only a name in capitals, an attribute or a tuple counts."""
     steps, found = statements.steps_of(code), list[Operand]()
     for at in [at for at, it in enumerate(steps) if it.opname == "IS_OP" and steps[at - 1].argval not in (None, True, False)]:
         for _side in range(2):
@@ -50,7 +52,7 @@ def _own_operands(code: CodeType) -> list[Operand]:
                 found += [step.argval] if type(step.argval) is str and step.argval.isidentifier() else []
             elif step.opname in ("LOAD_NAME", "LOAD_GLOBAL"):
                 is_function = code.co_flags & CO_NEWLOCALS and code.co_name[0] != "<"
-                found += [(step.argval, *names)] if names or is_function or step.argval.isupper() else []
+                found.append((step.argval, *names) if names or is_function or step.argval.isupper() else (step.argval, _IF_TUPLE))
             elif step.opname.startswith("LOAD_"):
                 found += [("", *names)] if names else []
             else:
@@ -65,6 +67,8 @@ def value_of(operand: Operand, variables: Mapping[str, Any], owner: type | None 
     if not operand[0] and not operand[-1].isupper():
         return None if operand[-1].startswith("__") else _attribute(operand[-1])
     it = variables.get(operand[0]) if operand[0] else owner
+    if operand[-1] == _IF_TUPLE:
+        return it if is_a(it, tuple) and is_copied(it) else None
     for name in operand[1:]:
         homes = it.__mro__ if is_a(it, type) else [it] if type(it) is ModuleType else []  # type: ignore[union-attr]
         it = next((vars(home)[name] for home in homes if name in vars(home)), None)
