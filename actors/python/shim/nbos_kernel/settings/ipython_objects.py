@@ -50,7 +50,7 @@ class Parts:
         found["formatters"] = formatter.formatters
         formatters = [*formatter.formatters.values(), formatter.ipython_display_formatter, formatter.mimebundle_formatter]
         found |= {f"formatter.{type(it).__name__}": it for it in formatters}
-        found |= {f"part.{type(it).__name__}": it for it in shell.configurables if of_a_library(type(it).__module__)}
+        found |= {f"part.{type(it).__name__}": it for it in shell.configurables if it is not shell and of_a_library(type(it).__module__)}
         magics = shell.magics_manager
         found |= {f"magics.{kind}": table for kind, table in magics.magics.items()}
         found["magics.registry"] = magics.registry
