@@ -1,4 +1,4 @@
-//! Since 3.11, an instance has *inline* attributes and no dictionary, until somebody asks for its `__dict__`.
+//! An instance of Python 3.11 or later has *inline* attributes and no dictionary, until code asks for its `__dict__`.
 //!
 //! Code is up to three times as slow with that dictionary. So the scanner reads inline attributes where they are, and *folds* the
 //! dictionaries that a pickle or a load has left. None of this is in the stable ABI: it is off until `compat/inline.py` has checked it.
@@ -150,7 +150,7 @@ pub(super) fn fold(it: Object) -> Option<()> {
     Some(())
 }
 
-/// What the search does with the instances of a class.
+/// A role says what the search does with the instances of a class.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
     Pass,

@@ -10,7 +10,7 @@ _DEFINES = compile("lambda: 0", "<nbos>", "eval")
 
 
 def _version(func: FunctionType) -> ctypes.c_uint32:
-    """It is the last field."""
+    """The version is the last field of a function."""
     return ctypes.c_uint32.from_address(id(func) + FunctionType.__basicsize__ - 8)
 
 

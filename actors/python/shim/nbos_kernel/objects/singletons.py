@@ -46,7 +46,7 @@ class Singletons:
     """A look-up by identity, made anew for each capture: modules come and go."""
 
     def __init__(self) -> None:
-        # What reducers have found out about libraries. It holds for all pickles of the capture.
+        # Reducers keep here what they find out about libraries, for all pickles of the capture.
         self.of_libraries: dict[Any, Any] = {}
         self._by_module: dict[str, dict[int, str]] = {}
         self._by_class: dict[type, frozenset[int]] = {}

@@ -32,7 +32,7 @@ _attribute = functools.cache(Attribute)
 
 
 def operands(code: CodeType) -> Iterator[Operand]:
-    """Those of the code and of the code inside it."""
+    """The operands of inner code count too."""
     yield from _own_operands(code) if _IS in code.co_code[::2] else ()
     for inner in code.co_consts:
         if type(inner) is CodeType:
