@@ -68,6 +68,7 @@ def test_what_cannot_go_on_says_so_before_it_begins(session: Moving) -> None:
         ("for i in range(1):\n    for j in steps(range(2), {}): ran = 1", "top level"),
         ("for i in enumerate(steps(range(2), {})): ran = 1", "steps(enumerate"),
         ("for i in steps((i for i in 'ab'), {}): ran = 1", "generator cannot be saved"),
+        ("for i in steps(enumerate(zip('ab', (i for i in 'ab'))), {}): ran = 1", "enumerate cannot be saved"),
         ("exec('for i in steps(range(2), {}): ran = 1')", "exec"),
     ]:
         session.run("ran = 0")

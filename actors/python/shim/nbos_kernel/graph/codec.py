@@ -27,7 +27,7 @@ from nbos_kernel.graph.walk import Facts
 from nbos_kernel.internal.graph import destructors, overwrites
 from nbos_kernel.internal.graph.stale import passes
 from nbos_kernel.internal.kinds import parts
-from nbos_kernel.internal.objects import orders, scanner
+from nbos_kernel.internal.objects import orders, positions, scanner
 from nbos_kernel.internal.objects.heap import Heap
 from nbos_kernel.kinds import classes
 from nbos_kernel.objects import rebuild
@@ -195,6 +195,7 @@ class Codec:
         if length:
             self._load(source, iter(()))
 
+    @positions.set_afterwards()
     def load(self, body: Body, salvage: str | None = None) -> tuple[dict[str, Any], list[str]]:
         """Second pass: variables by name, and the tracker ids of the classes that are complete now. With `salvage`,
         the name of a variable, what cannot be loaded is replaced where it hangs."""
@@ -228,6 +229,7 @@ class Codec:
     def load_value(self, body: Body) -> Any:
         return self._load(*body.open())
 
+    @positions.set_afterwards()
     def _load(self, source: Source, buffers: Iterator[Any]) -> Any:
         return StateUnpickler(source, Persistent(self.tags()), buffers).load()
 

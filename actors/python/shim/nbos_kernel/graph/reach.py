@@ -39,7 +39,7 @@ from nbos_kernel.graph.session import Session
 from nbos_kernel.internal.graph.chores import Chores
 from nbos_kernel.internal.objects import parsing
 from nbos_kernel.internal.objects.catalog import Trait, libraries_with
-from nbos_kernel.objects.classify import ATOMS, is_loose, is_notebook_class
+from nbos_kernel.objects.classify import ATOMS, is_loose, is_notebook_class, referents
 from nbos_kernel.objects.kind import known
 from nbos_kernel.objects.survey import MANY
 from nbos_kernel.settings.comms import MEMBER as COMMS
@@ -242,7 +242,7 @@ class Search:
             if is_made_here(code) or (cls is types.FunctionType and is_loose(obj.__globals__)) or _is_tensor(cls):
                 yield obj
             elif cls not in ATOMS and not isinstance(obj, type | types.ModuleType):
-                below = (obj.__defaults__, obj.__closure__) if cls is types.FunctionType else gc.get_referents(obj)
+                below = (obj.__defaults__, obj.__closure__) if cls is types.FunctionType else referents(obj)
                 new = {id(it): it for it in below if type(it) not in ATOMS and id(it) not in seen}
                 seen.update(new)
                 work += new.values()
@@ -427,7 +427,7 @@ class Search:
         """It leads to its class, and to all that the garbage collector knows below it."""
         cls = type(obj)
         self._work.append((cls, self._path))
-        self.leads_to(it for it in gc.get_referents(obj) if it is not cls)
+        self.leads_to(it for it in referents(obj) if it is not cls)
 
     def is_data(self, container: Any) -> bool:
         """Whether the last look has found nothing but plain data in a large container, and nothing can have changed it since."""

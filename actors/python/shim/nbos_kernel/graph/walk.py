@@ -31,6 +31,7 @@ from nbos_kernel.objects.classify import (
     is_notebook_class,
     nans,
     own_dict_member,
+    referents,
     speaks_at_its_end,
 )
 from nbos_kernel.objects.kind import Known, Sharing, known
@@ -383,7 +384,7 @@ class Walker:
                 elif folding.folds(cls):  # its dictionary comes and goes, so it must not be a token
                     self._values([it for it in gc.get_referents(scanner.fold(obj)) if it is not cls])
                 else:
-                    stack += [it for it in gc.get_referents(obj) if type(it) not in ATOMS and it is not cls]
+                    stack += [it for it in referents(obj) if type(it) not in ATOMS and it is not cls]
 
     def _cuts_builtin(self, obj: Any) -> bool:
         """A large queue is no node, but its items go into the heap as those of an array do."""

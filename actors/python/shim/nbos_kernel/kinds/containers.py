@@ -11,8 +11,10 @@ import types
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
+from nbos_kernel.internal.objects.positions import iterator_at
 from nbos_kernel.objects.digests import hash_of
 from nbos_kernel.objects.kind import Found, Kind
+from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -21,6 +23,8 @@ if TYPE_CHECKING:
 _ORDERED: Any = collections.OrderedDict()
 _PLAIN: dict[Any, Any] = {}
 _VIEWS = (_PLAIN.keys(), _PLAIN.values(), _PLAIN.items())
+_SEQUENCES = list, tuple, collections.deque
+_STARTS = {type(start(cls())): start for cls in _SEQUENCES for name, start in vars(cls).items() if name in ("__iter__", "__reversed__")}
 
 
 class DictView(Kind):
@@ -31,7 +35,9 @@ class DictView(Kind):
         owner = next((it for it in gc.get_referents(view) if isinstance(it, dict)), None)
         if owner is None:
             return pickler.ordinary(view)
-        return dict_view, (owner, type(view).__name__.rpartition("_")[2])
+        # A subclass may have its own method of that name.
+        base, _, kind = type(view).__name__.partition("_")
+        return getattr(dict if base == "dict" else collections.OrderedDict, kind), (owner,)
 
     def digest(self, view: Any) -> Found:
         owner = next((it for it in gc.get_referents(view) if isinstance(it, dict)), None)
@@ -50,9 +56,24 @@ class DictIterator(Kind):
         name = type(iterator).__name__.rpartition("_")[2]
         kind = {"key": "keys", "value": "values", "item": "items"}[name.removeprefix("reverse").removesuffix("iterator")]
         left = iterator.__length_hint__()
-        if not left and len(owner):
+        if not left and _is_outdated(iterator):
             return pickler.pin(iterator, "its dict was changed while it was used")
-        return dict_iterator, (owner, kind, len(owner) - left, name.startswith("reverse"))
+        return _over_table(dict, owner, kind, len(owner) - left, name.startswith("reverse"))
+
+
+def _over_table(base: type, owner: Any, kind: str, steps: int, backwards: bool) -> Any:
+    if Context.has_older_nodes:
+        return dict_iterator, (owner, kind, steps, backwards)
+    return iterator_at, (reversed if backwards else iter, getattr(base, kind)(owner), steps)
+
+
+def _is_outdated(iterator: Any) -> bool:
+    """An iterator that has just given its last item has nothing left either. The hook tries a copy."""
+    try:
+        iterator.__reduce__()
+    except RuntimeError:
+        return True
+    return False
 
 
 class KeyIterator(Kind):
@@ -78,7 +99,7 @@ class OrderedIterator(Kind):
             for kind in ("keys", "values", "items") if any(it is keys[place] for it in shown[1:]) else ():
                 view = getattr(collections.OrderedDict, kind)(owner)
                 if _same_items(left, list(reversed(view) if backwards else view)[steps:]):
-                    return dict_iterator, (owner, kind, steps, backwards)
+                    return _over_table(collections.OrderedDict, owner, kind, steps, backwards)
         return iter, (left,)
 
     def digest(self, iterator: Any) -> Found:
@@ -90,6 +111,18 @@ def _same_items(some: list[Any], others: list[Any]) -> bool:
     return len(some) == len(others) and all(
         a is b or type(a) is type(b) is tuple and len(a) == len(b) == 2 and a[0] is b[0] and a[1] is b[1] for a, b in zip(some, others)
     )
+
+
+class SequenceIterator(Kind):
+    types = tuple(_STARTS)
+    exact = True
+
+    def reduce(self, pickler: StatePickler, iterator: Any) -> Any:
+        reduced = iterator.__reduce__()
+        # The iterator of a list forgets the list and its position at its end.
+        given = *reduced[1], *reduced[2:]
+        is_usual = len(given) < 2 or Context.has_older_nodes
+        return pickler.singleton(iterator) or (reduced if is_usual else (iterator_at, (_STARTS[type(iterator)], *given)))
 
 
 class MappingProxy(Kind):

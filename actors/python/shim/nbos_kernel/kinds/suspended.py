@@ -1,5 +1,5 @@
 """Generators, asynchronous ones and coroutines. One that has not started is made again from its function, one that is
-finished is finished everywhere; in between it is the stack of a process, and stays; so does an iterator that draws from it."""
+finished is finished everywhere. In between it stays, with all iterators that draw from it, unless ``generators`` can copy it."""
 
 from __future__ import annotations
 
@@ -16,9 +16,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
+from nbos_kernel.internal.kinds import generators
+from nbos_kernel.internal.objects.positions import Begun
 from nbos_kernel.objects.bytecode import code_names
-from nbos_kernel.objects.kind import Found, Kind, stays
+from nbos_kernel.objects.classify import defines, referents
+from nbos_kernel.objects.kind import Call, Found, Kind, full_name, stays
 from nbos_kernel.objects.pins import Placeholder
+from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -47,13 +51,16 @@ class Suspended(Kind):
     types = _SUSPENDABLE
 
     def walk(self, walker: Walker, generator: Any) -> None:
-        """Running it on changes what its frame holds; nothing of the frame is pickled."""
+        """Running it on changes what its frame holds, also where nothing of the frame is pickled."""
+        if (copied := generators.frame_of(generator)) is not None:
+            walker.calls(generator.gi_frame.f_globals["__name__"], generator.gi_code.co_name)
+            return walker.push(*walker.keep(copied.variables), *copied.stack)
         code_names(getattr(generator, _prefix(generator) + "_code"), walker.found.reads)
         frame = _frame(generator)
         walker.push(*gc.get_referents(generator), *(() if frame is None else dict(frame.f_locals).values()))
 
     def stays(self, generator: Any) -> str | None:
-        return _WHY if has_begun(generator) else None
+        return _WHY if has_begun(generator) and generators.frame_of(generator) is None else None
 
     def reduce(self, pickler: StatePickler, generator: Any) -> Any:
         if _frame(generator) is None:
@@ -62,12 +69,18 @@ class Suspended(Kind):
             values = dict(generator.gi_frame.f_locals)
             _ENTERED.add(generator)
             return options_entered, (values["ops"], values["undo"])
+        if (copied := generators.frame_of(generator)) is not None:
+            return pickler.singleton(generator) or generators.reduce(generator, copied)
         function, arguments = _made_from(generator)
-        if function is None:
+        if function is None or has_begun(generator):  # a thread may have run it meanwhile
             return pickler.pin(generator, _WHY)
         if type(generator) is types.CoroutineType:
             _UNAWAITED.add(generator)
         return started_anew, (function, arguments, generator.__name__, generator.__qualname__)
+
+    def digest(self, generator: Any) -> Found:
+        copied = generators.frame_of(generator)
+        return (f"opaque {full_name(type(generator))}", []) if copied is None else generators.digest(generator, copied)
 
     def reach(self, search: Search, generator: Any) -> None:
         frame = _frame(generator)
@@ -83,12 +96,19 @@ class Drawing(Kind):
 
     def stays(self, iterator: Any) -> str | None:
         """Copies of the parts would not draw from the same source, and making one draws from it."""
-        parts = gc.get_referents(iterator)
+        parts = referents(iterator)
         if type(iterator).__name__ == "_tee_dataobject":
             del parts[2 if parts[0] is type(iterator) else 1 :]  # its source is followed by its items and by all later links
         parts += [part for it in parts if type(it) is tuple for part in it]
         sources = (getattr(it, "__self__", it) if isinstance(it, types.BuiltinMethodType) else it for it in parts)
         return _WHY if any(type(it) is Placeholder or stays(it) for it in sources) else None
+
+    def reduce(self, pickler: StatePickler, iterator: Any) -> Any:
+        make, arguments, *rest = pickler.ordinary(iterator)
+        # The others keep their arguments as they are.
+        if make is type(iterator) and make is not itertools.repeat and make.__name__[0] != "_" and not Context.has_older_nodes:
+            arguments = tuple(Call(Begun, it) if defines(type(it), "__next__") and not callable(it) else it for it in arguments)
+        return make, arguments, *rest
 
 
 class Count(Kind):

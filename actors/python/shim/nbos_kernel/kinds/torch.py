@@ -27,7 +27,7 @@ from nbos_kernel.kinds.tensor_device import HOMES, is_wrapper
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import is_notebook_class, real_class
 from nbos_kernel.objects.digests import Memory, Named, Shown, attributes, hash_of
-from nbos_kernel.objects.kind import Child, Found, Kind, full_name
+from nbos_kernel.objects.kind import Child, Found, Kind, full_name, stays
 from nbos_kernel.objects.pins import HISTORY, Pin, Placeholder
 from nbos_kernel.wire.streams import BUFFER_MIN
 
@@ -218,13 +218,12 @@ class Live(Kind):
 
 
 class Batches(Attributes):
-    """A progress bar keeps the iterator of its loop."""
+    """The position in an epoch lies in the generator of the sampler."""
 
     types = ("torch.utils.data.dataloader._SingleProcessDataLoaderIter",)
 
     def stays(self, batches: Any) -> str | None:
-        is_spent = getattr(vars(batches).get("_sampler_iter"), "gi_frame", self) is None
-        return None if is_spent else "it works only in the process that made it"
+        return "it works only in the process that made it" if stays(vars(batches).get("_sampler_iter")) else None
 
 
 class Operator(Shown):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import gc
 import importlib
 import importlib.machinery
 import math
@@ -48,6 +49,18 @@ def is_a(obj: Any, *classes: type) -> bool:
     """As ``isinstance``, but without asking the object for its ``__class__``: a property of the notebook would run, and a
     lazy proxy would load what it stands for."""
     return issubclass(type(obj), classes)
+
+
+def referents(obj: Any) -> list[Any]:
+    """As ``gc.get_referents``, but safe to iterate. An iterator such as `zip_longest` has null pointers in its private tuples."""
+    found = gc.get_referents(obj)
+    if defines(type(obj), "__next__"):
+        return [part for it in found for part in (gc.get_referents(it) if _has_holes(it) else (it,))]
+    return found
+
+
+def _has_holes(it: Any) -> bool:
+    return type(it) is tuple and len(gc.get_referents(it)) < len(it)
 
 
 @functools.lru_cache(maxsize=4096)

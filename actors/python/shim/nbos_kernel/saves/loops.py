@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import copy
+import gc
 import operator
 import sys
 from collections.abc import Iterable, Iterator
@@ -69,13 +70,24 @@ def steps(iterable: Iterable[Item], resume: bool = False) -> Iterable[Item]:
     iterator, name = iter(iterable), "item"
     try:
         code, name = _rest_of_loop(cell, sys._getframe(1), resume)
-        # A generator can be replicated only until it has begun.
-        if (why := "it is a generator" if isinstance(iterator, GeneratorType) else cell.why_it_stays(iterator)) is not None:
+        if (why := "it is a generator" if _draws_from_generator(iterator) else cell.why_it_stays(iterator)) is not None:
             raise Obstacle(f"the position in its {type(iterable).__name__} cannot be saved ({why}); loop over a range or a list")
     except Obstacle as obstacle:
         cannot_resume(str(obstacle), resume=resume)
         return _Steps(cell, iterator, name, Point("", None, str(obstacle), is_in_loop=True))
     return _Steps(cell, iterator, name, Point("", code, is_in_loop=True, resumes_unasked=bool(resume), yields=bool(resume)))
+
+
+def _draws_from_generator(iterator: Any) -> bool:
+    """A generator that can be replicated now may be pinned after its next step."""
+    found = [iterator]
+    for it in found:
+        if type(it) is GeneratorType:
+            return True
+        parts, holder = gc.get_referents(it), tuple if type(it) in (zip, map) else dict if type(it).__dictoffset__ else None
+        parts += gc.get_referents(*(part for part in parts if type(part) is holder))
+        found += [part for part in parts if issubclass(type(part), Iterator) and id(part) not in map(id, found)]
+    return False
 
 
 def _rest_of_loop(cell: Cell, caller: FrameType, resume: bool) -> tuple[str, str]:

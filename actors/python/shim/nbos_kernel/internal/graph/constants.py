@@ -7,7 +7,6 @@ copies are replaced just before code that compares can run, and a session withou
 from __future__ import annotations
 
 import ctypes
-import gc
 import sys
 from collections import OrderedDict, deque
 from collections.abc import Collection, Iterable
@@ -20,7 +19,7 @@ from nbos_kernel.compat import cloudpickle
 from nbos_kernel.internal.kinds.constructors import assign
 from nbos_kernel.internal.settings import comparisons
 from nbos_kernel.kinds import instances
-from nbos_kernel.objects.classify import ATOMS, is_a, is_notebook_class
+from nbos_kernel.objects.classify import ATOMS, is_a, is_notebook_class, referents
 from nbos_kernel.objects.kind import Sharing, known
 from nbos_kernel.objects.pins import Placeholder
 from nbos_kernel.settings.modules import is_made_here
@@ -149,7 +148,7 @@ class _Search:
             return (it.__closure__, it.__defaults__, it.__kwdefaults__) if cls is FunctionType else list(vars(it).values())
         if is_a(it, ModuleType, Placeholder) or known(cls).sharing is Sharing.NOTHING or self._session.codec.singletons.find(it):
             return ()
-        return [*gc.get_referents(it), *(dict.keys(it) if is_a(it, dict) else ())]
+        return [*referents(it), *(dict.keys(it) if is_a(it, dict) else ())]
 
     def _constant(self, it: Any) -> Any:
         """The constant of which it is a copy, or itself."""

@@ -25,7 +25,7 @@ from nbos_kernel.internal.kinds.twins import TWINS
 from nbos_kernel.internal.objects import layouts, scanner
 from nbos_kernel.internal.objects.heap import Unit, rules
 from nbos_kernel.kinds import classes
-from nbos_kernel.objects.classify import ATOMS
+from nbos_kernel.objects.classify import ATOMS, referents
 from nbos_kernel.objects.kind import known
 from nbos_kernel.objects.pins import Pin, PinKind
 from nbos_kernel.settings import modules
@@ -192,7 +192,7 @@ class _WithoutHooks(_Describer):
     free: Container[int]
 
     def describe(self, obj: Any) -> Any:
-        return gc.get_referents(obj) if id(obj) in self.free else super().describe(obj)
+        return referents(obj) if id(obj) in self.free else super().describe(obj)
 
     def pinned(self, obj: Any, why: str, kind: PinKind = "object") -> Pin:
         """A hook leaves out such parts as pointers and locks."""

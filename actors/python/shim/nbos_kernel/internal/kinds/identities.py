@@ -5,7 +5,6 @@ Fine-tuning code often has ``head = set(map(id, model.fc.parameters()))``. The s
 
 from __future__ import annotations
 
-import gc
 import io
 import itertools
 import re
@@ -16,7 +15,7 @@ from typing import Any
 
 from nbos_kernel.internal.kinds.parts import ADDRESSES
 from nbos_kernel.internal.objects.orders import own_parts
-from nbos_kernel.objects.classify import ATOMS, is_a
+from nbos_kernel.objects.classify import ATOMS, is_a, referents
 from nbos_kernel.objects.pins import Placeholder
 from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.settings import statements
@@ -138,7 +137,7 @@ def _labels(work: list[Any]) -> set[int]:
 
 def _parts(it: Any) -> Iterable[Any]:
     """Code of libraries would lead to all objects of the process."""
-    return own_parts(it) if is_a(it, type, FunctionType, ModuleType) else gc.get_referents(it)
+    return own_parts(it) if is_a(it, type, FunctionType, ModuleType) else referents(it)
 
 
 def _numbers(value: Any, *, is_sample: bool) -> set[int]:

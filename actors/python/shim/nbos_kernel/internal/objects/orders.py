@@ -6,7 +6,6 @@ come from their addresses. A small set of those gets a plan of its own, and the 
 
 from __future__ import annotations
 
-import gc
 import operator
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterator, Sequence
@@ -15,7 +14,7 @@ from types import CellType, FunctionType, SimpleNamespace
 from typing import Any
 
 from nbos_kernel.compat import sets
-from nbos_kernel.objects.classify import ATOMS, is_a, is_notebook_class
+from nbos_kernel.objects.classify import ATOMS, is_a, is_notebook_class, referents
 from nbos_kernel.stored import stored
 
 # A set, its items in their order, and the plan of its table.
@@ -99,7 +98,7 @@ def own_parts(it: Any) -> Sequence[Any]:
         return it.__closure__, it.__defaults__
     if is_a(it, type):
         return list(vars(it).values()) if is_notebook_class(it) else ()
-    return gc.get_referents(it) if type(it) in _HOLDERS or type(it).__module__ == "__main__" else ()
+    return referents(it) if type(it) in _HOLDERS or type(it).__module__ == "__main__" else ()
 
 
 def _items(members: Any) -> tuple[Any, ...]:

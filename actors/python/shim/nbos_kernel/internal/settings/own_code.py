@@ -15,7 +15,7 @@ from types import BuiltinFunctionType, CellType, CodeType, FunctionType, MethodT
 from typing import Any, NamedTuple
 
 from nbos_kernel.internal.objects import parsing
-from nbos_kernel.objects.classify import ATOMS, is_a
+from nbos_kernel.objects.classify import ATOMS, is_a, referents
 from nbos_kernel.settings import holders, statements
 from nbos_kernel.settings.modules import TRACKED, is_own_module
 from nbos_kernel.settings.places import Scope
@@ -51,7 +51,7 @@ def _held(it: Any) -> list[Any]:
         return [*(it.__closure__ or ()), *(it.__defaults__ or ()), it.__kwdefaults__, *holders.functions_of(it)]
     # The generator runs to its end, because Python drops an interrupt that comes while it closes one.
     size = sum(cls.__len__(it) for cls in _CONTAINERS if is_a(it, cls))
-    return gc.get_referents(it) if size <= _SHORT else []
+    return referents(it) if size <= _SHORT else []
 
 
 def _sets_global_by_text(code: CodeType) -> bool:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import collections
 import enum
-import gc
 import os
 import re
 import sys
@@ -15,7 +14,7 @@ from typing import Any
 
 from nbos_kernel.internal.settings import writers
 from nbos_kernel.internal.settings.census import Change, Row
-from nbos_kernel.objects.classify import ATOMS, defines, is_a
+from nbos_kernel.objects.classify import ATOMS, defines, is_a, referents
 from nbos_kernel.objects.kind import known
 from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.objects.originals import MISSING
@@ -237,7 +236,7 @@ def inside(value: Any, ends: Callable[[Any], bool], most: int = MOST_INSIDE) -> 
         if len(found) >= most:
             break
         if type(it) not in ATOMS and not is_a(it, type, ModuleType) and not ends(it):
-            below = [*(it.__closure__ or ())] if type(it) is FunctionType else gc.get_referents(it)
+            below = [*(it.__closure__ or ())] if type(it) is FunctionType else referents(it)
             below.extend(it if type(it) is dict else ())
             new = {id(part): part for part in below[:most] if id(part) not in seen and part is not type(it)}
             seen.update(new)

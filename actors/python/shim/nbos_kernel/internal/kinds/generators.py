@@ -1,0 +1,76 @@
+"""A library's generator that has begun, such as that of ``df.iterrows()``, travels as its code, its position and its variables."""
+
+from __future__ import annotations
+
+import sys
+from types import CellType, CodeType, GeneratorType
+from typing import Any
+
+from nbos_kernel.compat import generator_frames
+from nbos_kernel.compat.generator_frames import Frame
+from nbos_kernel.internal.settings.comparisons import is_copied
+from nbos_kernel.objects import codes, rebuild
+from nbos_kernel.objects.classify import defines
+from nbos_kernel.objects.kind import Call, Found, stays
+from nbos_kernel.settings.modules import TRACKED
+from nbos_kernel.stored import stored
+
+
+def frame_of(generator: Any) -> Frame | None:
+    """None if the generator has not begun, has ended, or has to stay."""
+    if type(generator) is not GeneratorType or rebuild.Context.has_older_nodes or (running := generator.gi_frame) is None:
+        return None
+    if _home(running.f_globals) is None or _uses_addresses(generator.gi_code):
+        return None
+    # The end of an outdated copy closes the object after its `yield from`, which must not be a pinned one.
+    inner = generator.gi_yieldfrom
+    if frame_of(inner) is None and (defines(type(inner), "close") or stays(inner)):
+        return None
+    return generator_frames.read(generator)
+
+
+def _home(names: dict[str, Any]) -> str | None:
+    """The installed module with these globals. Its ``__name__`` may be that of another one."""
+    name = getattr(names.get("__spec__"), "name", "")
+    return name if getattr(sys.modules.get(name), "__dict__", None) is names and TRACKED.of_globals(names) is None else None
+
+
+def _uses_addresses(code: CodeType) -> bool:
+    """Addresses and hashes in its variables would mean nothing in another process."""
+    return "id" in code.co_names or "hash" in code.co_names or any(_uses_addresses(it) for it in code.co_consts if type(it) is CodeType)
+
+
+def reduce(generator: Any, frame: Frame) -> Any:
+    """A constant of its module travels by name, because the code may compare it with ``is``."""
+    code, names = generator.gi_code, generator.gi_frame.f_globals
+    home = _home(names)
+    constants = {id(names[it]): Call(rebuild.singleton, home, it) for it in code.co_names if is_copied(names.get(it))}
+    variables = tuple(tuple(constants.get(id(it), it) for it in slot) for slot in frame.variables)
+    state = tuple(frame._replace(variables=variables))
+    return unstarted, (_form(code), code, home, generator.__name__, generator.__qualname__), state, None, None, continue_at
+
+
+def _form(code: CodeType) -> tuple[Any, ...]:
+    """Another version of Python compiles the code again, and the frame does not fit the result."""
+    return codes.MARK, code.co_code.hex(), " ".join(generator_frames.variable_names(code))
+
+
+def digest(generator: Any, frame: Frame) -> Found:
+    names = generator_frames.variable_names(generator.gi_code)
+    below = [(f".{name}", slot[0]) for name, slot in zip(names, frame.variables) if slot]
+    return f"generator {generator.__qualname__} at {frame.offset}", below + [(f"<loop {at}>", it) for at, it in enumerate(frame.stack)]
+
+
+@stored("rebuild.unstarted")
+def unstarted(form: tuple[Any, ...], code: CodeType, home: str, name: str, qualified: str) -> Any:
+    if form != _form(code):
+        raise RuntimeError("the generator was begun by another version of Python")
+    function = rebuild.function(code, name, tuple(CellType() for _ in code.co_freevars), home)
+    made = function(*[None] * code.co_argcount, **dict.fromkeys(code.co_varnames[code.co_argcount :][: code.co_kwonlyargcount]))
+    made.__qualname__ = qualified
+    return made
+
+
+@stored("rebuild.continue_at")
+def continue_at(generator: Any, state: tuple[Any, ...]) -> None:
+    generator_frames.write(generator, Frame(*state))

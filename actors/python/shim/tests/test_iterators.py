@@ -1,0 +1,59 @@
+"""Iterators keep their places at every stage, from before their first item to after their end."""
+
+import sys
+
+import pytest
+from beside import CRASH, MOVE, check_beside_plain
+
+TOOLS = """
+from collections import OrderedDict, deque
+from itertools import *
+class Numbers:
+    def __iter__(self): self.n = 0; return self
+    def __next__(self): self.n += 1; return self.n
+class Bare:
+    def __iter__(self): return type('Ones', (), {'__next__': lambda self: 1})()
+class Player:
+    def __init__(self, name): self.name = name
+    def __repr__(self): return f'P{self.name}'
+def game(hold, start, count=3):
+    players = [Player(it) for it in range(count)]
+    held = hold(players)
+    players[0].turn = start(held)
+    return held, players[0].turn
+def odd(base, *content):
+    return type('Odd', (base,), dict.fromkeys(['__iter__', 'items'], lambda self: iter('wrong')))(*content)
+def after(steps, made):
+    for _ in range(steps): next(made[-1], None)
+    return made
+"""
+CASES = {
+    "a container that leads back": [
+        *(
+            f"game({hold}, {start})"
+            for hold in ("list", "deque", "dict.fromkeys", "OrderedDict.fromkeys")
+            for start in ("iter", "reversed")
+        ),
+        "game(list, enumerate, 3000)",
+        "game(lambda it: dict(enumerate(it)), lambda it: iter(it.items()), 3000)",
+    ],
+    "a source that iter() would start again": ["[enumerate(Numbers())]", "[zip('abcde', Numbers())]", "[map(str, Bare())]"],
+    "a subclass": ["[list.__iter__(odd(list, 'abc'))]", "[tuple.__iter__(odd(tuple, 'abc'))]", "[iter(dict.items(odd(dict, {1: 2})))]"],
+    "itertools": [
+        "[zip_longest('a', 'abcd')]",
+        "[product('ab', 'c')]",
+        "[product('a', '')]",
+        "[islice(Numbers(), 5)]",
+        "game(list, cycle)",
+    ],
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_an_iterator_goes_on_at_every_stage(case):
+    if case == "itertools" and sys.version_info >= (3, 14):
+        pytest.skip("Python 3.14 pickles nothing of itertools")
+    made = [f"v{at}_{steps} = after({steps}, {it})" for at, it in enumerate(CASES[case]) for steps in (0, 1, 3, 9)]
+    step = f"print([next(it[-1], None) for it in ({', '.join(it.split()[0] for it in made)})])"
+    # The last cell starts the searches for addresses and for constants, which go through the iterators too.
+    check_beside_plain([TOOLS, "EMPTY = 'empty'", "\n".join(made), CRASH, step, MOVE, step, f"{step}; id(v0_9) is EMPTY"])
