@@ -117,6 +117,14 @@ def test_python_walks_few_of_them(make, change, shown):
         assert nodes > 3 * walked
 
 
+def test_a_pin_in_or_beside_a_large_array_names_its_variables():
+    with moving() as session:
+        session.run("import hashlib, numpy as np; x = np.arange(9000).astype(str).astype(object); y = [x, hashlib.md5()]")
+        assert session.pinned() == ["y"]
+        session.run("x[5] = y[1]")
+        assert session.pinned() == ["x", "y"]
+
+
 def test_a_pin_beside_the_items_of_a_large_cache_names_its_variable():
     with moving() as session:
         session.run(CACHE.format("None"), "import hashlib; x.sum = hashlib.md5()")

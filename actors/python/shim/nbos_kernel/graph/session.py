@@ -197,7 +197,7 @@ class Session:
         clean, walkers = group.facts.entries.difference(group.facts.arrays), []
         for member in (*group.names, *own):
             walker = Walker(self.namespace, self.codec.by_name, self.codec.singletons, {})
-            walker.ends = clean
+            walker.ends, walker.unopened = clean, () if group.facts.has_outside else group.facts.entries
             walker.follows_ids = False  # a number is whole without its object
             value = self._value(member, group)
             facts, name = walk_one(walker, member, value), value.__name__ if is_class(member) else member

@@ -169,6 +169,8 @@ class Walker:
         self.made: dict[Any, Any] = {}
         # The walk ends at these objects: the entries that an earlier walk or a load has found.
         self.ends: Container[int] = ()
+        # The walk leaves out the elements of these arrays and queues.
+        self.unopened: Container[int] = ()
         # Says of a variable whether the scanner is to take its many plain objects. Without a `scan`, that raises `NeedsScan`.
         self.is_scanned: Callable[[str], bool] = lambda _: False
         self.scan: Scan | None = None
@@ -485,7 +487,7 @@ class Walker:
 
     def cuts(self, container: Any, values: Callable[..., list[Any]] | None = None) -> bool:
         """The walk has met a large list or dictionary, or an array with these `values`. False when that does not travel in segments."""
-        if values is not None and (id(container) in self.found.entries or id(container) in self.found.cuts):
+        if values is not None and any(id(container) in it for it in (self.found.entries, self.found.cuts, self.unopened)):
             return True  # thousands of views may lead to one array
         if self._is_of_island(container):
             return False

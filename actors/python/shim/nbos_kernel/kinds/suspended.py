@@ -107,7 +107,8 @@ class Drawing(Kind):
         make, arguments, *rest = pickler.ordinary(iterator)
         # The others keep their arguments as they are.
         if make is type(iterator) and make is not itertools.repeat and make.__name__[0] != "_" and not Context.has_older_nodes:
-            arguments = tuple(Call(Begun, it) if defines(type(it), "__next__") and not callable(it) else it for it in arguments)
+            unknown = {cls for cls in set(map(type, arguments)) if cls.__module__ != "builtins" and defines(cls, "__next__")}
+            arguments = tuple(Call(Begun, it) if type(it) in unknown and not callable(it) else it for it in arguments)
         return make, arguments, *rest
 
 
