@@ -18,7 +18,7 @@ from nbos_kernel.compat import generator_frames
 pytestmark = pytest.mark.skipif(sys.version_info < (3, 11), reason="Python 3.10 keeps frames outside their generators")
 
 LIBRARY = """
-NOTHING = ("nothing",)
+NOTHING, PAD = object(), "no value"
 def totals(rows, *more, last=NOTHING, **named):
     total = 0
     for key, row in rows.items():
@@ -53,6 +53,20 @@ def passed(source):
 def doubled(source):
     for it in source:
         yield 2 * it
+def padded():
+    for it in [1, PAD]:
+        yield it is PAD
+def fed():
+    import queue, threading
+    items = queue.SimpleQueue()
+    threading.Thread(target=lambda: list(map(items.put, range(9)))).start()
+    while True:
+        yield items.get()
+level = 0
+def raising():
+    global level
+    for level in range(1, 9):
+        yield
 def distinct(items):
     seen = set()
     for it in items:
@@ -98,6 +112,16 @@ def test_a_generator_stays_if_a_copy_could_differ_or_do_harm(tmp_path):
         session.move()
         assert session.run("import gc, os; gc.collect(); os.path.exists('closed')") == "False"
         assert session.run(step) == "[1, 1, 2, 'y']"
+
+
+def test_a_generator_stays_if_a_thread_feeds_it_or_it_knows_a_text_by_identity(tmp_path):
+    with moving() as session:
+        session.run(with_library(tmp_path, LIBRARY), "items = lib.fed(); pads = lib.padded(); next(items), next(pads)")
+        assert session.pinned() == ["items", "pads"]
+
+
+def test_a_generator_changes_the_state_of_its_library(tmp_path):
+    check_beside_plain([with_library(tmp_path, LIBRARY), "up = lib.raising(); next(up)", MOVE, "next(up)", CRASH, "lib.level"])
 
 
 def test_other_byte_code_costs_only_the_generator(tmp_path):

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import gc
+import queue
 import sys
+import threading
 from types import CellType, CodeType, GeneratorType
 from typing import Any
 
 from nbos_kernel.compat import generator_frames
 from nbos_kernel.compat.generator_frames import Frame
-from nbos_kernel.internal.settings.comparisons import is_copied
+from nbos_kernel.internal.settings import comparisons
 from nbos_kernel.objects import codes, rebuild
-from nbos_kernel.objects.classify import defines
-from nbos_kernel.objects.kind import Call, Found, stays
+from nbos_kernel.objects.bytecode import code_names
+from nbos_kernel.objects.classify import defines, is_a
+from nbos_kernel.objects.kind import Found, stays
 from nbos_kernel.settings.modules import TRACKED
 from nbos_kernel.stored import stored
 
@@ -20,13 +24,20 @@ def frame_of(generator: Any) -> Frame | None:
     """None if the generator has not begun, has ended, or has to stay."""
     if type(generator) is not GeneratorType or rebuild.Context.has_older_nodes or (running := generator.gi_frame) is None:
         return None
-    if _home(running.f_globals) is None or _uses_addresses(generator.gi_code):
+    if _home(running.f_globals) is None or _needs_identities(generator.gi_code, running.f_globals):
         return None
     # The end of an outdated copy closes the object after its `yield from`, which must not be a pinned one.
     inner = generator.gi_yieldfrom
     if frame_of(inner) is None and (defines(type(inner), "close") or stays(inner)):
         return None
-    return generator_frames.read(generator)
+    frame = generator_frames.read(generator)
+    return None if frame is None or _waits_for_threads([it for slot in frame.variables for it in slot]) else frame
+
+
+def _waits_for_threads(values: list[Any]) -> bool:
+    """A copy would wait for ever, because the thread that feeds it stays here."""
+    values += gc.get_referents(*(it for it in values if type(it) is CellType))
+    return any(is_a(it, queue.Queue, queue.SimpleQueue, threading.Event, threading.Condition, threading.Semaphore) for it in values)
 
 
 def _home(names: dict[str, Any]) -> str | None:
@@ -35,19 +46,17 @@ def _home(names: dict[str, Any]) -> str | None:
     return name if getattr(sys.modules.get(name), "__dict__", None) is names and TRACKED.of_globals(names) is None else None
 
 
-def _uses_addresses(code: CodeType) -> bool:
-    """Addresses and hashes in its variables would mean nothing in another process."""
-    return "id" in code.co_names or "hash" in code.co_names or any(_uses_addresses(it) for it in code.co_consts if type(it) is CodeType)
+def _needs_identities(code: CodeType, names: dict[str, Any]) -> bool:
+    """Addresses and hashes mean nothing in another process, and the copy of a text or tuple fails a comparison with ``is``."""
+    used = set[str]()
+    code_names(code, used)
+    compared = [comparisons.value_of(it, names) for it in comparisons.operands(code)]
+    return "id" in used or "hash" in used or any(map(comparisons.is_copied, compared))
 
 
 def reduce(generator: Any, frame: Frame) -> Any:
-    """A constant of its module travels by name, because the code may compare it with ``is``."""
-    code, names = generator.gi_code, generator.gi_frame.f_globals
-    home = _home(names)
-    constants = {id(names[it]): Call(rebuild.singleton, home, it) for it in code.co_names if is_copied(names.get(it))}
-    variables = tuple(tuple(constants.get(id(it), it) for it in slot) for slot in frame.variables)
-    state = tuple(frame._replace(variables=variables))
-    return unstarted, (_form(code), code, home, generator.__name__, generator.__qualname__), state, None, None, continue_at
+    code, home = generator.gi_code, _home(generator.gi_frame.f_globals)
+    return unstarted, (_form(code), code, home, generator.__name__, generator.__qualname__), tuple(frame), None, None, continue_at
 
 
 def _form(code: CodeType) -> tuple[Any, ...]:
