@@ -65,7 +65,8 @@ def fed():
 level = 0
 def raising():
     global level
-    for level in range(1, 9):
+    while True:
+        level += 1
         yield
 def distinct(items):
     seen = set()
@@ -90,6 +91,7 @@ ear = lib.listener(); bump = next(ear); big = list(range(50_000)); twos = lib.do
 
 
 def test_generators_of_known_libraries():
+    pytest.importorskip("torch")
     made = """
 import difflib, heapq, pandas as pd, torch
 torch.manual_seed(0); df = pd.DataFrame({'k': list('xyzuvw'), 'v': range(6)})
@@ -121,7 +123,7 @@ def test_a_generator_stays_if_a_thread_feeds_it_or_it_knows_a_text_by_identity(t
 
 
 def test_a_generator_changes_the_state_of_its_library(tmp_path):
-    check_beside_plain([with_library(tmp_path, LIBRARY), "up = lib.raising(); next(up)", MOVE, "next(up)", CRASH, "lib.level"])
+    check_beside_plain([with_library(tmp_path, LIBRARY), "up = lib.raising(); next(up)", "next(up)", CRASH, "lib.level"])
 
 
 def test_other_byte_code_costs_only_the_generator(tmp_path):

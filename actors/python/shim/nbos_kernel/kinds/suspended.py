@@ -52,10 +52,10 @@ class Suspended(Kind):
 
     def walk(self, walker: Walker, generator: Any) -> None:
         """Running it on changes what its frame holds, also where nothing of the frame is pickled."""
+        code_names(getattr(generator, _prefix(generator) + "_code"), walker.found.reads)
         if (copied := generators.frame_of(generator)) is not None:
             walker.calls(generator.gi_frame.f_globals["__name__"], generator.gi_code.co_name)
             return walker.push(*walker.keep(copied.variables), *copied.stack)
-        code_names(getattr(generator, _prefix(generator) + "_code"), walker.found.reads)
         frame = _frame(generator)
         walker.push(*gc.get_referents(generator), *(() if frame is None else dict(frame.f_locals).values()))
 
