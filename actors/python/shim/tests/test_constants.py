@@ -34,6 +34,10 @@ NOTEBOOKS = {
     "a module's number": ["import math; far = {1: math.inf, 2: 1.5}", "[it is not math.inf for it in far.values()]"],
     "a text of the source": ["config = {'mode': 'train'}", "config['mode'] is 'train'"],
     "a default": ["_missing = 'no value'\ndef given(it=_missing): return _missing is not it", "given(), given(1)"],
+    "a parameter": [
+        "PAD = '<pad>'; row = ['a', PAD]\ndef pads(row, pad=PAD): return [it is pad for it in row]\ndef same(a, b): return a is b",
+        "pads(row), pads(row, PAD), same(row[1], PAD)",
+    ],
     "a class": [f"{COMPARES}option = Option()", "option.state()"],
     "a file": [f"print({COMPARES!r}, file=open('mine.py', 'w'), flush=True); import mine; option = mine.Option()", "option.state()"],
     "two attributes": [
@@ -65,6 +69,11 @@ def test_a_constant_is_itself_in_every_holder(mark):
 def test_comparisons_keep_their_answers(name):
     made, shown = NOTEBOOKS[name]
     check_beside_plain([made, CRASH, shown, MOVE, shown])
+
+
+def test_copies_come_back_to_the_process_that_made_the_constant():
+    shown = "[it is EMPTY for it in board]"
+    check_beside_plain(["EMPTY = '--'; board = [EMPTY] * 3", *[MOVE, "board.append(EMPTY)", MOVE, shown] * 2])
 
 
 def test_a_library_knows_its_constants(tmp_path):

@@ -34,20 +34,24 @@ _SAMPLE = 5000
 class Constants:
     def __init__(self) -> None:
         self._operands: set[comparisons.Operand] = set()
-        # The identities of the loaded variables, and the loaded members that no cell has reached since.
+        # The identities of all variables after the last load, which the next cell notes.
         self._loaded: dict[str, int] = {}
+        self._has_loaded = False
+        # No cell has reached these members since their load.
         self._arrived: set[str] = set()
         # The identities of the constants for which all variables were searched.
         self._searched: set[int] = set()
 
     def loaded(self, members: Iterable[str], namespace: dict[str, Any]) -> None:
+        self._has_loaded = True
         for member in members:
             self._arrived.add(member)
-            self._loaded[member] = id(namespace.get(member))
-            self._searched.discard(self._loaded[member])
+            self._searched.discard(id(namespace.get(member)))
 
     def before(self, codes: list[CodeType], reached: set[str], session: Session) -> set[str]:
         """This code is about to run. Returns the members in which copies were replaced."""
+        if self._has_loaded:
+            self._loaded, self._has_loaded = {name: id(it) for name, it in list(session.namespace.items())}, False
         groups = {it.key: it for it in map(session.groups.by_member.get, self._arrived & reached) if it is not None}
         count = len(self._operands)
         for code in [*codes, *(code for it in groups.values() for code in it.facts.codes)]:
@@ -67,9 +71,12 @@ class Constants:
         return changed
 
     def _of_notebook(self, session: Session) -> list[Any]:
-        """A variable that a cell of this process has set has no copies."""
+        """A variable that a cell has set since the last load has no copies."""
         variables = {name: it for name, it in list(session.namespace.items()) if self._loaded.get(name) == id(it) or type(it) is ModuleType}
         found = [value for it in self._operands if (value := comparisons.value_of(it, variables)) is not None]
+        if comparisons.PARAMETER in self._operands:
+            # Equal tuples are often meant to stay apart, as in `point is not other`.
+            found += [it for name, it in variables.items() if type(it) is str and str(name).isupper() and comparisons.is_copied(it)]
         for cls in {id(cls): cls for it in session.groups.by_key.values() for cls in it.facts.classes.values()}.values():
             found += comparisons.of_functions(vars(cls).values(), cls)
         for module in map(sys.modules.get, list(cloudpickle.PICKLE_BY_VALUE_MODULES)):

@@ -22,6 +22,8 @@ _COMPARISON = re.compile(rb"[\x%02x\x%02x]\0*\x%02x" % (_GLOBAL, dis.opmap["LOAD
 Operand = tuple[str, ...] | str
 # This in place of an attribute says that only a tuple counts, as in ``point is not nearest``.
 _IF_TUPLE = "()"
+# This operand is a parameter, as in ``token is pad``. A caller may pass any of the notebook's constants.
+PARAMETER = "", "__parameter__"
 
 
 class Attribute(str):
@@ -44,7 +46,7 @@ def _own_operands(code: CodeType) -> list[Operand]:
     """A cell's own ``a is b`` asks about two variables, so there only a name in capitals, an attribute or a tuple counts."""
     steps, found = statements.steps_of(code), list[Operand]()
     for at in [at for at, it in enumerate(steps) if it.opname == "IS_OP" and steps[at - 1].argval not in (None, True, False)]:
-        for _side in range(2):
+        for is_right in True, False:
             names: tuple[str, ...] = ()
             while (step := steps[at := at - 1]).opname == "LOAD_ATTR":
                 names = (step.argval, *names)
@@ -54,7 +56,8 @@ def _own_operands(code: CodeType) -> list[Operand]:
                 is_function = code.co_flags & CO_NEWLOCALS and code.co_name[0] != "<"
                 found.append((step.argval, *names) if names or is_function or step.argval.isupper() else (step.argval, _IF_TUPLE))
             elif step.opname.startswith("LOAD_"):
-                found += [("", *names)] if names else []
+                is_given = step.argval in (*code.co_varnames[: code.co_argcount + code.co_kwonlyargcount], *code.co_freevars)
+                found += [("", *names)] if names else [PARAMETER] if is_given and is_right else []
             else:
                 break
     return found
