@@ -2,6 +2,7 @@
 
 import pytest
 from beside import CRASH, MOVE, check_beside_plain, with_library
+from moving import moving
 
 CASES = {
     "property": """
@@ -126,3 +127,12 @@ def test_the_class_and_its_instances_move(name, change):
 def test_the_instances_of_such_a_class_of_a_library_move(tmp_path, name):
     made, changed, shown = CASES[name].split("# %%")
     check_beside_plain([with_library(tmp_path, made), "P = lib.P; p = P()", MOVE, changed, CRASH, shown])
+
+
+def test_an_earlier_state_of_an_abstract_class_has_fewer_subclasses():
+    with moving() as session:
+        session.run("import abc\nclass Base(abc.ABC): pass\nclass Shape(Base): pass\nShape.register(str)")
+        earlier, asked = session.manifest.rebuild(), "[isinstance(it, cls) for it in ('', 1) for cls in (Base, Shape)]"
+        assert session.run("Shape.register(int)", asked) == "[True, True, True, True]"
+        assert session.here.apply(*earlier) == []
+        assert session.run(asked) == "[True, True, False, False]"

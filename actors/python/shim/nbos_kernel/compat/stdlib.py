@@ -19,7 +19,7 @@ LIBRARY = Library(
     PYTHON,
     checked={
         "_signal": "signal getsignal",
-        "abc": "_get_dump",
+        "abc": "_get_dump _reset_caches _reset_registry",
         "asyncio": "Handle._callback",
         "copyreg": "_reconstructor _slotnames",
         "ctypes": "_Pointer",
@@ -59,6 +59,14 @@ def registered_with(base: type) -> list[Any]:
     """The classes that an abstract class was told to take for derived from it."""
     found = (reference() for reference in abc._get_dump(base)[0])  # type: ignore[attr-defined]
     return [it for it in found if it is not None]
+
+
+def unregister_all(base: type) -> None:
+    """The answers that its abstract bases have cached go too."""
+    abc._reset_registry(base)  # type: ignore[attr-defined]
+    for it in base.__mro__:
+        if isinstance(it, abc.ABCMeta):
+            abc._reset_caches(it)  # type: ignore[attr-defined]
 
 
 def is_protocol(cls: type) -> bool | None:

@@ -18,7 +18,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
-from nbos_kernel.compat import cloudpickle
+from nbos_kernel.compat import cloudpickle, stdlib
 from nbos_kernel.internal.objects import folding
 from nbos_kernel.kinds import generated
 from nbos_kernel.objects import rebuild
@@ -157,6 +157,8 @@ def fill_part(tracker_id: str, attributes: dict[str, Any], whole: Any) -> None:
 
 def fill(cls: Any, attributes: dict[str, Any], whole: tuple[Any, ...] | None) -> None:
     """Make a part of the class's dictionary what it is where the class was captured; with the last part, all of it."""
+    if "_abc_impl" in attributes and "_abc_impl" in vars(cls) and stdlib.registered_with(cls):
+        stdlib.unregister_all(cls)  # an undo may lead to fewer
     registered = attributes.pop("_abc_impl", ())
     if "__dict__" in attributes:
         # Only a class statement can set this name.

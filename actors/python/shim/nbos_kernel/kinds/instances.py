@@ -128,25 +128,14 @@ def slots_of_class(cls: type) -> dict[str, Any]:
     return {name: it for base, name, it in found if it.__objclass__ is base and it.__name__ == name}
 
 
-def _holders(obj: Any) -> int:
-    cls: Any = type(obj)
-    try:
-        return sys.getrefcount(_attributes(obj)) if _has_dict(cls) else 0
-    except AttributeError:
-        return 0
-
-
-class _Probe:
-    pass
-
-
-_ALONE = _holders(_Probe())
-
-
 def shares_attributes(obj: Any) -> bool:
     """Whether something else than the instance, perhaps a variable or a list, holds its ``__dict__``. To be asked
     while nothing but the notebook can hold it."""
-    return _holders(obj) > _ALONE
+    cls: Any = type(obj)
+    try:
+        return _has_dict(cls) and sys.getrefcount(_attributes(obj)) > folding.ALONE
+    except AttributeError:
+        return False
 
 
 def reduce(obj: Any, shape: Shape, shared: bool) -> Any:

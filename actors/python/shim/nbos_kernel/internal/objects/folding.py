@@ -22,6 +22,8 @@ _ROUNDS = 3
 _STORE = dis.opmap["STORE_ATTR"]
 # Python shares at most 30 keys, and needs room for those that other code sets.
 _KEYS = 26
+# A dictionary that only its instance holds has this count.
+ALONE = sys.getrefcount(vars(_probe := SimpleNamespace()))
 
 
 @functools.lru_cache(maxsize=4096)
@@ -79,17 +81,10 @@ def _has_own_dict(cls: type) -> bool:
 
 def empty(it: Any) -> None:
     """Removes the attributes of an instance. A dictionary that something else has too keeps them."""
-    if _holders(it) > _ALONE or type(own := object.__getattribute__(it, "__dict__")) is not dict:
+    if sys.getrefcount(object.__getattribute__(it, "__dict__")) > ALONE or type(own := object.__getattribute__(it, "__dict__")) is not dict:
         object.__setattr__(it, "__dict__", {})
     else:
         fill(own, {})
-
-
-def _holders(it: Any) -> int:
-    return sys.getrefcount(object.__getattribute__(it, "__dict__"))
-
-
-_ALONE = _holders(SimpleNamespace())
 
 
 def fill(own: dict[Any, Any], attributes: dict[Any, Any]) -> None:
