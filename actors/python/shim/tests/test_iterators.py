@@ -4,6 +4,7 @@ import sys
 
 import pytest
 from beside import CRASH, MOVE, check_beside_plain
+from moving import moving
 
 TOOLS = """
 from collections import OrderedDict, deque
@@ -57,3 +58,15 @@ def test_an_iterator_goes_on_at_every_stage(case):
     step = f"print([next(it[-1], None) for it in ({', '.join(it.split()[0] for it in made)})])"
     # The last cell starts the searches for addresses and for constants, which go through the iterators too.
     check_beside_plain([TOOLS, "EMPTY = 'empty'", "\n".join(made), CRASH, step, MOVE, step, f"{step}; id(v0_9) is EMPTY"])
+
+
+def test_parsers_of_xml_go_on_in_their_process():
+    with moving(NBOS_CHECK="on") as session:
+        session.run("import io, xml.etree.ElementTree as ET; EMPTY = 'empty'\nclass Builder(ET.TreeBuilder): pass")
+        session.crash()
+        session.run("events, parser, builder = ET.iterparse(io.StringIO('<a><b/></a>')), ET.XMLParser(), Builder()")
+        assert session.run("parser.feed('<c/>'); next(events)[1].tag, id(builder) is EMPTY") == "('b', False)"
+        assert session.pinned() == ["builder", "events", "parser"]
+        session.move()
+        session.move()
+        assert session.run("next(events)[1].tag, parser.close().tag") == "('a', 'c')"

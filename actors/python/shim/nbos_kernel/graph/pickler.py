@@ -174,6 +174,8 @@ class StatePickler(cloudpickle_package.Pickler):
             return interned.with_entry(obj, self.whole(obj), self.made) if weakref.getweakrefcount(obj) else self.whole(obj)
         if pickle_hooks.of(cls) is not None and pickle_hooks.applies(obj):
             return self.whole(obj)
+        if suspended.is_run_by_generator(cls):
+            return self.pin(obj, unpicklable.WORKS_HERE)
         shape = instances.Shape(cls)
         if pickle_hooks.of(cls) is not None or cls in unhooked.SHAPES:  # another instance may own something
             return self._instance(obj, shape) if shape.raw else self.ordinary(obj)

@@ -130,6 +130,12 @@ def has_begun(generator: Any) -> bool:
     return _frame(generator) is not None and (_is_running(generator) or _is_suspended(generator)) and not _is_options(generator)
 
 
+def is_run_by_generator(cls: type) -> bool:
+    """A function such as `iterparse` makes a class for one generator. A pin below that class would name no variable."""
+    step = vars(cls).get("__next__")
+    return type(step) is types.MethodWrapperType and type(step.__self__) is types.GeneratorType and _frame(step.__self__) is not None
+
+
 def _frame(generator: Any) -> Any:
     return getattr(generator, _prefix(generator) + "_frame")
 

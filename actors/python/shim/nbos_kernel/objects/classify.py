@@ -42,6 +42,7 @@ ATOMS = frozenset(
 SHARED_BYTES = 256
 _HIDING = (importlib.machinery.ExtensionFileLoader, importlib.machinery.BuiltinImporter)
 _HEAP_TYPE = 1 << 9  # Py_TPFLAGS_HEAPTYPE: a class made at run time
+_IMMUTABLE_TYPE = 1 << 8  # Py_TPFLAGS_IMMUTABLETYPE: only compiled classes have it
 CLASS_NOISE = frozenset("__dict__ __weakref__ _abc_impl __module__ __qualname__ __doc__ __slotnames__".split())
 
 
@@ -52,15 +53,17 @@ def is_a(obj: Any, *classes: type) -> bool:
 
 
 def referents(obj: Any) -> list[Any]:
-    """As ``gc.get_referents``, but safe to iterate. An iterator such as `zip_longest` has null pointers in its private tuples."""
+    """As ``gc.get_referents``, but safe to iterate. Compiled code, such as `zip_longest` or the parser of XML, leaves null pointers in its
+    private tuples and lists. Their items take their place here."""
     found = gc.get_referents(obj)
-    if defines(type(obj), "__next__"):
-        return [part for it in found for part in (gc.get_referents(it) if _has_holes(it) else (it,))]
+    for base in type(obj).__mro__[:-1]:
+        if base.__flags__ & _IMMUTABLE_TYPE and base.__module__ not in ("builtins", "collections"):
+            return [part for it in found for part in (gc.get_referents(it) if _has_holes(it) else (it,))]
     return found
 
 
 def _has_holes(it: Any) -> bool:
-    return type(it) is tuple and len(gc.get_referents(it)) < len(it)
+    return (type(it) is tuple or type(it) is list) and len(gc.get_referents(it)) < len(it)
 
 
 @functools.lru_cache(maxsize=4096)
