@@ -58,6 +58,10 @@ def numbers():
     yield 1
     yield 2
 waiting = numbers()
+def fails():
+    return 1 / 0
+try: fails()
+except ZeroDivisionError as error: kept = error
 ''',
     "%%time\ndef timed(x):\n    return x + 1",
     "%%capture\ndef captured(x):\n    return x + 2",
@@ -71,6 +75,7 @@ ANSWERS = {
     "pair, Pair(3, 4)._replace(a=9)": "(Pair(a=1, b=7), Pair(a=9, b=4))",
     "derived.get(), derived.cached(), list(waiting)": "(105, 5, [1, 2])",
     "timed(1), captured(1), made(1), silent(1)": "(2, 3, 4, 5)",
+    "import traceback; traceback.extract_tb(kept.__traceback__)[-1].lineno - fails.__code__.co_firstlineno": "1",
     "with entered() as it: print(it)": "inside\n",
     "import inspect; inspect.getsource(scaled).splitlines()[0]": "'def scaled(x, y=2):'",
 }

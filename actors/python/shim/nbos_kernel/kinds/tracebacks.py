@@ -43,9 +43,11 @@ def _stub(code: types.CodeType, at: int) -> types.CodeType:
     """Code that raises at instruction `at` and does nothing else."""
     raising = bytes((dis.opmap["RAISE_VARARGS"], 0))
     nothing = bytes((dis.opmap["NOP"], 0))
-    before = bytes((dis.opmap["RESUME"], 0)) + nothing * (at // 2 - 1)
+    # Python 3.10 has neither this instruction nor tables of handlers.
+    tables: dict[str, Any] = {"co_exceptiontable": b""} if "RESUME" in dis.opmap else {}
+    before = (bytes((dis.opmap["RESUME"], 0)) if tables else nothing) + nothing * (at // 2 - 1)
     after = nothing * (len(code.co_code) // 2 - at // 2 - 1)
-    return code.replace(  # type: ignore[call-arg]
+    return code.replace(
         co_code=before + raising + after,
         co_consts=(),
         co_names=(),
@@ -58,7 +60,7 @@ def _stub(code: types.CodeType, at: int) -> types.CodeType:
         co_varnames=(),
         co_nlocals=0,
         co_stacksize=1,
-        co_exceptiontable=b"",
+        **tables,
     )
 
 
@@ -71,6 +73,8 @@ def raised_again(steps: list[tuple[types.CodeType, str, int, int]]) -> types.Tra
     for code, module, at, line in reversed(steps):
         home = sys.modules.get(module)
         names = rebuild.Context.namespace if module == "__main__" or home is None else vars(home)
+        if line and all(it[2] == code.co_firstlineno for it in code.co_lines()):
+            code = code.replace(co_firstlineno=max(line, 1))  # code loses its lines on the way to or from Python 3.10
         try:
             eval(_stub(code, at), names)  # it only raises; another version of Python may have made it
         except RuntimeError as error:

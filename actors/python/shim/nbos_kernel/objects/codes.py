@@ -83,7 +83,7 @@ class Form:
     @property
     def only_raises(self) -> bool:
         """Whether it stands for a frame of a traceback (``kinds/tracebacks``), and nothing but its lines and columns counts."""
-        return not (self.flags or self.constants or self.names)
+        return not (self.flags & ~inspect.CO_NOFREE or self.constants or self.names)
 
 
 class Sources:
@@ -406,10 +406,12 @@ _BINARY_310 = {
 def _bare(form: Form) -> types.CodeType:
     """Code that does nothing and has the lines and columns of the original. Their table has been the same since Python 3.11."""
     nothing = compile("", form.file, "exec").replace(co_name=form.name, co_firstlineno=form.line)
-    if not _HAS_PLACES or form.places is None:
+    if not _HAS_PLACES:
         return nothing
+    # The table has to cover all instructions. Those of Python 3.10 each get the first line, without columns.
+    places = b"\xe8\0" * (len(form.code) // 2) if form.places is None else form.places
     instructions = bytes((opcode.opmap["RESUME"], 0)) + bytes((opcode.opmap["NOP"], 0)) * (len(form.code) // 2 - 1)
-    return nothing.replace(co_code=instructions, co_linetable=form.places, co_qualname=form.qualified or form.name)  # type: ignore[call-arg]
+    return nothing.replace(co_code=instructions, co_linetable=places, co_qualname=form.qualified or form.name)  # type: ignore[call-arg]
 
 
 def _lost(form: Form, original: tuple[int, str | None, Arguments]) -> types.CodeType:
