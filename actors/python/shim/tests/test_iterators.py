@@ -3,7 +3,7 @@
 import sys
 
 import pytest
-from beside import CRASH, MOVE, check_beside_plain
+from beside import CRASH, MOVE, check_beside_plain, with_library
 from moving import moving
 
 TOOLS = """
@@ -58,6 +58,11 @@ def test_an_iterator_goes_on_at_every_stage(case):
     step = f"print([next(it[-1], None) for it in ({', '.join(it.split()[0] for it in made)})])"
     # The last cell starts the searches for addresses and for constants, which go through the iterators too.
     check_beside_plain([TOOLS, "EMPTY = 'empty'", "\n".join(made), CRASH, step, MOVE, step, f"{step}; id(v0_9) is EMPTY"])
+
+
+def test_a_pickle_hook_can_use_an_iterator_at_once(tmp_path):
+    library = "class Rest(list):\n    def __reduce__(self): next(items := iter([0, *self])); return Rest, (items,)"
+    check_beside_plain([with_library(tmp_path, library), "rest = lib.Rest([1, 2])", CRASH, "rest"])
 
 
 def test_parsers_of_xml_go_on_in_their_process():

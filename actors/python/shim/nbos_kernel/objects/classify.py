@@ -57,7 +57,7 @@ def referents(obj: Any) -> list[Any]:
     private tuples and lists. Their items take their place here."""
     found = gc.get_referents(obj)
     for base in type(obj).__mro__[:-1]:
-        if base.__flags__ & _IMMUTABLE_TYPE and base.__module__ not in ("builtins", "collections"):
+        if base.__flags__ & _IMMUTABLE_TYPE and getattr(base, "__module__", "") not in ("builtins", "collections"):
             return [part for it in found for part in (gc.get_referents(it) if _has_holes(it) else (it,))]
     return found
 

@@ -1,4 +1,4 @@
-"""Iterators get their positions at the end of a load. Before that, a container whose items lead back to its iterator is still empty."""
+"""Loads iterators at their positions. A container whose items lead back to its iterator is filled only after that iterator is made."""
 
 from __future__ import annotations
 
@@ -11,14 +11,29 @@ from typing import Any
 
 from nbos_kernel.stored import stored
 
-_WAITING: list[tuple[Any, Callable[[Any], Any], Any, int]] = []
+# Each iterator of the running load stands with the size that its source had, and with the arguments that made it.
+_MADE: list[tuple[Any, int, Callable[[Any], Any], Any, int]] = []
 
 
 @stored("rebuild.iterator_at")
 def iterator_at(start: Callable[[Any], Any], source: Any, position: int) -> Any:
-    """The position is an index for a list or tuple, and else the number of steps."""
-    _WAITING.append((made := start(source), start, source, position))
+    """The position is an index for a list or tuple, and else the number of steps. A pickle hook may use the iterator at once."""
+    _MADE.append((made := _advanced(start(source), position), _size(start, source), start, source, position))
     return made
+
+
+def _advanced(iterator: Any, position: int) -> Any:
+    if hasattr(iterator, "__setstate__"):
+        iterator.__setstate__(position)
+    else:
+        deque(itertools.islice(iterator, max(position, 0)), 0)
+    return iterator
+
+
+def _size(start: Callable[[Any], Any], source: Any) -> int:
+    """The ``__len__`` of a subclass may need attributes that are not loaded yet."""
+    base: Any = getattr(start, "__objclass__", type(source))
+    return int(base.__len__(source))
 
 
 @stored("rebuild.Begun")
@@ -35,17 +50,14 @@ class Begun:
 @contextmanager
 def set_afterwards() -> Iterator[None]:
     """A load can lie inside another one."""
-    first = len(_WAITING)
+    first = len(_MADE)
     try:
         yield
-        for made, start, source, position in _WAITING[first:]:
-            if hasattr(made, "__setstate__"):
-                made.__setstate__(position)
-            else:
-                deque(itertools.islice(right := start(source), max(position, 0)), 0)
-                _exchange(made, right)
+        for made, size, start, source, position in _MADE[first:]:
+            if size != _size(start, source):
+                _exchange(made, _advanced(start(source), position))
     finally:
-        del _WAITING[first:]
+        del _MADE[first:]
 
 
 def _exchange(*pair: Any) -> None:
