@@ -68,7 +68,7 @@ def test_what_cannot_go_on_says_so_before_it_begins(session: Moving) -> None:
         ("for i in range(1):\n    for j in steps(range(2), {}): ran = 1", "top level"),
         ("for i in enumerate(steps(range(2), {})): ran = 1", "steps(enumerate"),
         ("for i in steps((i for i in 'ab'), {}): ran = 1", "generator cannot be saved"),
-        ("for i in steps(enumerate(zip('ab', (i for i in 'ab'))), {}): ran = 1", "enumerate cannot be saved"),
+        ("import heapq\nfor i in steps((lambda g: next(g) and enumerate(g))(heapq.merge('ab')), {}): ran = 1", "cannot be saved"),
         ("exec('for i in steps(range(2), {}): ran = 1')", "exec"),
     ]:
         session.run("ran = 0")
@@ -78,6 +78,10 @@ def test_what_cannot_go_on_says_so_before_it_begins(session: Moving) -> None:
         assert warned.status == "ok" and "NB0934" in warned.stderr and "NB0901" not in warned.stderr
         assert session.here.saves[-1][0]["rest"] is None
     assert "NB0934" in session.attempt("x = 1\n%resume").stderr
+
+
+def test_a_loop_over_a_new_generator_in_a_wrapper_runs(session: Moving) -> None:
+    assert session.run("for i in steps(enumerate(i for i in 'ab'), resume=True): pass", "i") == "(1, 'b')"
 
 
 @pytest.mark.parametrize("fate", ["the disk is full", "late"])

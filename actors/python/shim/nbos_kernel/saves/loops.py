@@ -79,10 +79,12 @@ def steps(iterable: Iterable[Item], resume: bool = False) -> Iterable[Item]:
 
 
 def _draws_from_generator(iterator: Any) -> bool:
-    """A generator that can be replicated now may be pinned after its next step."""
+    """A generator that can be replicated now may be pinned after its next step. A new one inside a wrapper passes, as released."""
     found = [iterator]
     for it in found:
-        if type(it) is GeneratorType:
+        if type(it).__module__ == "torch.utils.data.dataloader":
+            return True
+        if type(it) is GeneratorType and (it is iterator or getattr(it, "gi_suspended", False)):
             return True
         parts, holder = gc.get_referents(it), tuple if type(it) in (zip, map) else dict if type(it).__dictoffset__ else None
         parts += gc.get_referents(*(part for part in parts if type(part) is holder))
