@@ -1,5 +1,7 @@
 """Ordinary ways to hold many objects: the scanner takes them, and they behave as in a plain kernel after each change of process."""
 
+import sys
+
 import pytest
 from beside import CRASH, MOVE, check_beside_plain
 from moving import moving
@@ -72,8 +74,42 @@ CASES = {
         "for _ in range(2): x[3][0] += d.timedelta(1)",
         "x[:5]",
     ),
+    "a tree of XML": (
+        "import xml.etree.ElementTree as E; x = E.fromstring('<r>' + '<a k=\"1\">s&amp;t<b/>u</a>' * 3000 + '</r>')\n"
+        "up = {it: parent for parent in x.iter() for it in parent}; own = x[1][0].attrib; x[0].append(E.Comment('c'))",
+        "own[f'n{len(own)}'] = ''; x[2].text += '!'; x[3].append(x[4]); x[5].tag = E.QName('u', 'a'); x.remove(x[-1]); first = x[6]",
+        "list(map(E.tostring, x[:6])), len(x), up[first[0]] is x[6], x[3][-1] is x[4]",
+    ),
+    "futures of a pool": (
+        "from concurrent.futures import *\nwith ThreadPoolExecutor() as p: x = {p.submit(lambda n: [1 / n], n): n for n in range(3000)}\n"
+        "f = list(x); results = [it.result() for it in f[1:]]; f += Future(), Future(); f[-1].cancel(); f[2].note = 1; del p",
+        "results[0].append(1); f[3].add_done_callback(results.append); f[-2].done() or f[-2].set_result(4)",
+        "f[1].result(), f[0].exception(), f[-2].result(), f[-1].cancelled(), f[2].note, x[results[-1]], len(wait(x).done)",
+    ),
+    "records of compiled code": (
+        "import os, time, sys; x = [(time.gmtime(n), os.stat(os.__file__)) for n in range(3000)] + [sys.version_info, sys.flags]",
+        "x[3] = time.struct_time([x[4]] * 9); first = x[5][0]",
+        "x[3][0] is x[4], first is x[5][0], first, first.tm_zone, x[0][1].st_mtime_ns, x[0][1].st_mtime, x[0][1][8], x[-1] is sys.flags",
+    ),
 }
 HEAVY = {
+    "tasks of asyncio": (
+        "import asyncio\nasync def f(n): return [1 / n]\nx = [asyncio.create_task(f(n), name=n) for n in range(3000)]\n"
+        "results = await asyncio.gather(*x, return_exceptions=True)",
+        "results[1].append(1)",
+        "await x[1], x[2].get_name(), x[0].exception()",
+    ),
+    "matches": (
+        "import re; text = 'ab a ' * 2000; p = re.compile('(|a)(b)??'); x = list(p.finditer(text))[::-1]\n"
+        "x += [find(it, 0, 2) for it in text.split() for find in (p.match, p.fullmatch, re.compile('(?P<b>b)').search)]",
+        "first = x.pop(3)",
+        "[it and (it.regs, it.pos, it.endpos, it.lastgroup) for it in [first, *x[:9], *x[-9:]]], first.re is p, first.string == text",
+    ),
+    "results of topk": (
+        "import torch; x = [torch.arange(4.).topk(2) for _ in range(3000)]",
+        "x[1].values.add_(1); first = x[2].indices",
+        "x[:2], first is x[2][1]",
+    ),
     "rows of a frame with lists": (
         "import pandas as pd; x = pd.DataFrame({'l': [[n] for n in range(90_000)], 'n': 1}); r = [it for _, it in x[:1100].iterrows()]",
         "r[3].l.append(1)",
@@ -95,6 +131,13 @@ HEAVY = {
         "x[:5], x[9]._base is t",
     ),
 }
+if sys.version_info >= (3, 11):
+    HEAVY["rows of a query"] = (
+        "import sqlite3; db = sqlite3.connect(':memory:'); db.row_factory = sqlite3.Row\n"
+        "x = [db.execute('SELECT ? n, ? \"a b\", NULL n', (n, bytes(n % 400))).fetchone() for n in range(3000)]; y = set(x)",
+        "first = x.pop(3)",
+        "tuple(first), first.keys(), first['N'], first in y, dict(x[300])",
+    )
 EVERY = [pytest.param(*case, id=name, marks=[pytest.mark.heavy] * (name in HEAVY)) for name, case in (CASES | HEAVY).items()]
 FACTS = "(lambda it: print(it.nodes, len(it.tokens) + len(it.entries)))(get_ipython().kernel._state.groups.by_member['x'].facts)"
 

@@ -64,8 +64,9 @@ pub(super) fn serve(request: Object) -> Result<Owned> {
         (b"inline", _) => inline::switch_on(index(argument)?, index(request.list_item(2)?)?, request.list_item(3)?),
         (b"fold", None) => return inline::fold_below(request),
         (b"unexplained", None) => return unexplained(request),
-        (b"fingerprint", None) => {
-            let mut fingerprint = Fingerprint::new(&state.numbers, Reader::new(argument)?)?;
+        (b"fingerprint", scan) => {
+            let numbers = scan.as_ref().map_or(&state.numbers, |scan| &scan.numbers);
+            let mut fingerprint = Fingerprint::new(numbers, Reader::new(argument)?)?;
             fingerprint.counts = index(request.list_item(5)?)? != 0;
             let (root, explain) = (request.list_item(2)?.hold(), request.list_item(3)?);
             let signature = fingerprint.of(root, explain, integers(request.list_item(4)?))?;

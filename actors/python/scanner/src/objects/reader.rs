@@ -73,6 +73,8 @@ pub(super) struct Description {
     pub call: Owned,
     /// The first argument after the memory, which a lasting call must not keep alive.
     pub lender: Option<Owned>,
+    /// The last arguments are the objects that the garbage collector sees in it.
+    pub has_referents: bool,
     /// These come with a new description.
     pub witnesses: Option<Witnesses>,
 }
@@ -360,7 +362,13 @@ impl Reader {
     /// None for an object that only the shim can copy, which counts as named from then on. This calls the shim.
     #[inline(never)]
     pub(super) fn description(&mut self, it: Object, layout: Layout) -> Result<Option<Description>> {
-        let Some(answer) = self.ask(it, layout)?.filter(|it| it.get().tuple_len() > 0) else {
+        let function = self.functions[layout.names as usize].as_ref().map(Owned::get);
+        let (answer, has_referents) = match function {
+            // A tuple in place of the function is the answer for all instances.
+            Some(answer) if self.layout(answer)?.sort == Sort::Tuple => (Some(answer.hold()), true),
+            _ => (self.ask(it, layout)?, false),
+        };
+        let Some(answer) = answer.filter(|it| it.get().tuple_len() > 0) else {
             self.held.try_push(it.hold())?;
             return self.named.try_push((it.address(), ())).map(|()| None);
         };
@@ -374,6 +382,7 @@ impl Reader {
             memory: answer.get().tuple_item(0)?.hold(),
             call: answer.get().tuple_item(1)?.hold(),
             lender: None,
+            has_referents,
             witnesses: None,
         }))
     }

@@ -222,6 +222,9 @@ impl Scan {
         let start = self.reader.read.len();
         if let Some(description) = description {
             self.reader.items(description.call.get(), Sort::Tuple)?;
+            if description.has_referents {
+                it.referents(&mut self.reader.read)?;
+            }
             if let Some(lender) = &description.lender {
                 self.reader.read.try_push(lender.get())?;
                 self.reader.read[start + 1..].rotate_right(1);
@@ -478,7 +481,7 @@ impl Scan {
             }
             let memory = description.memory.content()?;
             (signature, weight) = (mix(signature, arrays::sign(memory)), weight + memory.len());
-            self.found.items += DESCRIPTION + memory.len() / 32;
+            self.found.items += if description.has_referents { 0 } else { DESCRIPTION } + memory.len() / 32;
         }
         if is_new && sort == Sort::Constant {
             weight += self.reader.size(it, layout)?;

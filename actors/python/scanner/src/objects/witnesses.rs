@@ -92,6 +92,7 @@ impl Witnesses {
             memory: with_memory(self.memory.address(), self.memory.length(), Owned::bytes)?,
             call: self.call.get().hold(),
             lender: self.lender.map(Object::hold),
+            has_referents: false,
             witnesses: None,
         })
     }

@@ -5,10 +5,11 @@ from __future__ import annotations
 import functools
 import gc
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.internal.kinds.sqlite import SCRATCH, scratch
+from nbos_kernel.internal.objects.layouts import Described, Describer
 from nbos_kernel.objects.kind import Kind
 from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.stored import stored
@@ -36,11 +37,17 @@ class Cursor(Kind):
         return new_cursor, (cursor.connection, said)
 
 
-class Row(Kind):
+class Row(Described):
     types = ("sqlite3.Row",)
 
     def reduce(self, pickler: StatePickler, found: Any) -> Any:
         return row, (type(found), tuple(found.keys()), tuple(found))
+
+    def describer(self, cls: Any) -> Describer:
+        with suppress(Exception):  # the notebook may have replaced `connect`
+            if cls.__base__ is object and gc.get_referents(row(cls, ("a",), (1,))) == [cls, (1,), _cursor(("a",)).description]:
+                return b"", (described_row,)
+        return None
 
 
 def _has_statement(cursor: Any) -> bool:
@@ -106,6 +113,11 @@ def _say_again(connection: Any, cursor: Any, last: int | None, count: int, names
 @stored("cursors.row")
 def row(cls: Any, names: tuple[str, ...], values: tuple[Any, ...]) -> Any:
     return cls(_cursor(names), values)
+
+
+@stored("rebuild.described_row")
+def described_row(_memory: bytes, cls: Any, values: tuple[Any, ...], columns: tuple[Any, ...]) -> Any:
+    return row(cls, next(zip(*columns)), values)
 
 
 @functools.lru_cache(maxsize=64)

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any
 
-from nbos_kernel.objects.kind import Kind
+from nbos_kernel.internal.objects.layouts import Described
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
     from nbos_kernel.graph.pickler import StatePickler
 
 
-class Future(Kind):
+class Future(Described):
     types = (asyncio.Future,)
 
     def stays(self, future: Any) -> str | None:
@@ -22,8 +22,15 @@ class Future(Kind):
         return _outcome(future) if future.done() else ()
 
     def reduce(self, pickler: StatePickler, future: Any) -> Any:
-        name = future.get_name() if isinstance(future, asyncio.Task) else None
-        return done, (type(future), name), _outcome(future), None, None, settle
+        return done, (type(future), _name(future)), _outcome(future), None, None, settle
+
+    def describe(self, future: Any) -> tuple[Any, ...]:
+        has_result = type(future) in (asyncio.Future, asyncio.Task) and future.done() and _outcome(future)[0] == "result"
+        return (b"", (with_result, type(future), _name(future), future._result)) if has_result else ()
+
+
+def _name(future: Any) -> str | None:
+    return future.get_name() if isinstance(future, asyncio.Task) else None
 
 
 def _outcome(future: Any) -> tuple[str, Any]:
@@ -46,6 +53,12 @@ def done(cls: Any, name: str | None) -> Any:
     asyncio.Future.__init__(made, loop=loop)
     if name is not None:
         made.set_name(name)
+    return made
+
+
+@stored("rebuild.future_with_result")
+def with_result(_memory: bytes, cls: Any, name: str | None, result: Any) -> Any:
+    settle(made := done(cls, name), ("result", result))
     return made
 
 

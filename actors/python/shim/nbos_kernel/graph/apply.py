@@ -435,6 +435,7 @@ class Apply:
         """The nodes keep their numbers, so that a small change sends a small delta from this host too."""
         self._session.may_scan = True
         walker.outside(heap.outside)
+        walker.found.has_pins_in_heap |= heap.has_pins
         walker.found.tokens += [~block for block in heap.blocks]
         if scanner.IS_LOADED:
             with contextlib.suppress(MemoryError):

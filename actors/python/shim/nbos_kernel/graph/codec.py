@@ -28,7 +28,7 @@ from nbos_kernel.internal.graph import destructors, overwrites
 from nbos_kernel.internal.graph.stale import passes
 from nbos_kernel.internal.kinds import parts
 from nbos_kernel.internal.objects import orders, positions, scanner
-from nbos_kernel.internal.objects.heap import Heap
+from nbos_kernel.internal.objects.heap import Heap, Unsent
 from nbos_kernel.kinds import classes
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.filling import FILLING
@@ -115,7 +115,7 @@ class Codec:
             else StatePickler(sink, self.namespace, self.singletons, facts)
         )
         if heap is not None:
-            heap.is_written = False
+            heap.is_written = isinstance(heap, Unsent)
             if type(pickler) is StatePickler:
                 pickler.persistent_id = scanner.if_met(heap.reference)
         pickler.cuttings, pickler.heap, pickler.whole_families = cuttings, heap, families or {}
@@ -153,7 +153,7 @@ class Codec:
             skeletons, pins = sink.parts, dict(pickler.pins)
         # All methods come first, then the rest of the classes, then what may hold instances of them.
         states.sort(key=lambda part: part.part[2] is not None)
-        if context is not None and context.heap is not None:
+        if context is not None and context.heap is not None and not isinstance(context.heap, Unsent):
             states += context.heap.call, context.heap
         sink, pickler = self.pickle(
             (states, variables, [classes.identity(cls) for cls in made]),

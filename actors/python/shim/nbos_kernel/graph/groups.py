@@ -7,7 +7,7 @@ mutable objects, with the fingerprint of the bytes that were last sent or receiv
 from __future__ import annotations
 
 import dis
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from dataclasses import dataclass, field
 from types import CodeType
 from typing import Any
@@ -97,6 +97,8 @@ class Group:
     pins: list[Pin] = field(default_factory=list)
     # Names whose value, as a whole, is a pinned object: (name, pin).
     pinned_names: list[tuple[str, Pin]] = field(default_factory=list)
+    # Of a group with pins: the tokens that are in its pickle as themselves. None if a seal with these pins has failed.
+    travelling: Container[int] | None = ()
     # `Groups.doubts` at the last look.
     looked: int = -1
     # See ``seals`` and ``heap``.

@@ -28,10 +28,10 @@ from nbos_kernel.graph.groups import (
 )
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Facts, Walker, nans_of
-from nbos_kernel.internal.graph import appendix, flat, islands, seals
+from nbos_kernel.internal.graph import appendix, flat, islands, pin_search, seals
 from nbos_kernel.internal.graph.stale import passes
 from nbos_kernel.internal.objects import scanner
-from nbos_kernel.internal.objects.heap import Heap, Scan, keep_left_out
+from nbos_kernel.internal.objects.heap import Scan, keep_left_out
 from nbos_kernel.objects.pins import BOOK, is_absent, pin_of
 from nbos_kernel.objects.segments import Cutter, remember
 from nbos_kernel.settings import collector
@@ -216,8 +216,8 @@ class Look:
         group.facts, group.fingerprint, group.layouts, group.seal, group.packed = facts, fingerprint, layouts, None, None
         for name in group.names:
             session.bindings.note(name, id(values[name]))
-        if payload.pins or group.pins:
-            self._pins(group, payload)
+        if (payload.pins or group.pins) and (changed or _has_foreign_pins(group)):
+            pin_search.note(session, group, payload)
             session.groups.repin(group)
         if packed is not None:
             group.received = None  # others have this content now
@@ -234,7 +234,7 @@ class Look:
         session = self._session
         # A new pickle of an unchanged group could cost the home its pinned objects.
         distrusts = session.chunks.distrusts and not group.is_pinned_elsewhere()
-        if (group.seal is None or distrusts) and not (session.chunks.copies and seals.is_worth(group)):
+        if (group.seal is None or distrusts) and not (session.chunks.copies and seals.is_worth_now(session, group)):
             return False
         if not self._current.issuperset(group.names):
             return False
@@ -254,8 +254,9 @@ class Look:
                 continue
             with session.costs.of(group.members):
                 are_sealed = group.routes is None or islands.seal(session, group, self._named_nans(), is_idle=self._give_way)
-                if are_sealed and (seals.is_worth(group) or seals.is_of_module(group)):
-                    now = self._seal_of(group)
+                if are_sealed and (seals.is_worth_now(session, group) or seals.is_of_module(group)):
+                    if (now := self._seal_of(group)) is None:
+                        seals.note_failure(group)
                     group.seal = now if not session.chunks.copies or now == self._seals.get(group.key) else None
 
     def _seal_of(self, group: Group) -> int | None:
@@ -453,16 +454,15 @@ class Look:
         session, context = self._session, Context(self._cutter)
         try:
             sound = {m: stand_in(v, m, broken[m]) if m in broken and not is_class(m) else v for m, v in values.items()}
-            context.heap = None if scan is None else Heap(scan, group.facts.tokens, group.facts.entries, group.facts.nodes)
             dump = partial(session.codec.dump if scan else session.codec.dump_isolated, sound, group.facts, context)
-            payload = islands.dump(session, group, context, dump)
+            payload = pin_search.dump(session, group, self._old, scan, context, partial(islands.dump, session, group, context, dump))
             if context.heap is not None:
                 group.units = context.heap.units
                 context.heap.check_use()
             group.fingerprint = payload.fingerprint()
             group.layouts = self._cutter.store.layouts(payload.buffers)
-            self._pins(group, payload)
             before = self._old.get(group.key)
+            seals.prepare(group, context.memo, before)
             unchanged = before is not None and before.same(group) and before.key not in self._dirty
             packed = None if unchanged else pack(payload, group.layouts, session.chunks)
             if sent := packed or (before and before.packed):
@@ -530,10 +530,6 @@ class Look:
             made.append(pinned)
             self._changed.append((pinned, RANK_VARIABLES, Packed(payload.inline(), payload.size + 1, [])))
         return made
-
-    def _pins(self, group: Group, payload: Payload) -> None:
-        group.pins = list({pin.id: pin for pin in payload.pins.values()}.values())
-        group.pinned_names = self._session.pinned_below(group, group.pins)
 
     def _drop_unneeded_classes(self) -> None:
         """A variable that is not loaded here may need any class."""

@@ -211,12 +211,14 @@ class StatePickler(cloudpickle_package.Pickler):
 
     def pinned(self, obj: Any, why: str, kind: PinKind = "object") -> Pin:
         """The pin of an object that stays here."""
+        if self.heap is not None and not self.heap.is_written and (is_a(obj, type) or layouts.can_lend(type(obj))):
+            raise Refused  # no node can be made of its placeholder
         return self.note(BOOK.pin(obj, self.name, " ".join(why.split())[:_WHY_LENGTH], kind))
 
     def note(self, pin: Pin) -> Pin:
         """A pin below the variable that is being pickled."""
         if self.heap is not None and not self.heap.is_written:
-            raise Refused  # a heap does not know its variables
+            self.heap.note(pin)
         return self.pins.setdefault((self.name, pin.id), pin)
 
     def received(self, pin: Pin) -> Pin:

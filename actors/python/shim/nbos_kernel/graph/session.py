@@ -13,10 +13,10 @@ from typing import Any
 from nbos_kernel.gpu.cuda import CUDA, CudaRandom
 from nbos_kernel.graph.codec import Codec
 from nbos_kernel.graph.deferred import Deferred
-from nbos_kernel.graph.groups import CLASS_PREFIX, Group, Groups, is_class, walk_one
+from nbos_kernel.graph.groups import CLASS_PREFIX, Group, Groups, is_class
 from nbos_kernel.graph.names import Bindings
-from nbos_kernel.graph.walk import Walker
 from nbos_kernel.graph.work import Work
+from nbos_kernel.internal.graph import pin_search
 from nbos_kernel.internal.graph.costs import Costs
 from nbos_kernel.internal.graph.stale import Stale
 from nbos_kernel.internal.objects import folding
@@ -30,7 +30,7 @@ from nbos_kernel.kinds.figures import Pyplot
 from nbos_kernel.kinds.logs import Logging
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import nans
-from nbos_kernel.objects.pins import BOOK, Pin, is_absent, pin_of
+from nbos_kernel.objects.pins import BOOK, Pin, is_absent
 from nbos_kernel.packages.baggage import Baggage
 from nbos_kernel.project.directory import Project
 from nbos_kernel.settings.ambient import providers
@@ -45,7 +45,7 @@ from nbos_kernel.settings.jax_options import JaxConfig, JaxTrees
 from nbos_kernel.settings.libraries import libraries
 from nbos_kernel.settings.library_state import HELD, LibraryState
 from nbos_kernel.settings.magics import NotebookMagics
-from nbos_kernel.settings.modules import Modules, is_made_here
+from nbos_kernel.settings.modules import Modules
 from nbos_kernel.settings.options import settings
 from nbos_kernel.settings.patches import Patches
 from nbos_kernel.settings.paths import arguments
@@ -184,31 +184,7 @@ class Session:
 
     def pinned_below(self, group: Group, pins: Iterable[Pin]) -> list[tuple[str, Pin]]:
         """For each of its variables and classes one of `pins` that hangs from it, if any does; that of a history only if no other does."""
-        wanted = {pin.id for pin in pins}
-        if not wanted:
-            return []
-        owned = {key: pin for key, pin in BOOK.owned_ids().items() if pin.id in wanted}
-        found: list[tuple[str, Pin]] = []
-        # Some classes of libraries travel too, and their names tell the user nothing.
-        classes = {it: self._value(it, group) for it in group.members if is_class(it)}
-        bound = set(map(id, list(self.namespace.values()))) if classes else ()
-        own = [it for it, cls in classes.items() if is_made_here(cls) or id(cls) in bound]
-        # No pin lies below the nodes of a heap, or below the objects of a member without one. Its walker keeps their identities taken.
-        clean, walkers = group.facts.entries.difference(group.facts.arrays), []
-        for member in (*group.names, *own):
-            walker = Walker(self.namespace, self.codec.by_name, self.codec.singletons, {})
-            walker.ends, walker.unopened = clean, () if group.facts.has_outside else group.facts.entries
-            walker.follows_ids = False  # a number is whole without its object
-            value = self._value(member, group)
-            facts, name = walk_one(walker, member, value), value.__name__ if is_class(member) else member
-            below = [owned[token] for token in (*facts.tokens, id(value)) if token in owned]
-            below += [pin_of(it) for it in facts.stand_ins if pin_of(it).id in wanted]
-            if below:
-                found.append((name, min(below, key=lambda pin: pin.kind == "autograd")))
-            else:
-                clean.update(it for it in facts.tokens if it not in facts.arrays)
-                walkers.append(walker)
-        return sorted(found, key=lambda item: item[0])
+        return pin_search.one_each(pin_search.holders(self, group, pins))
 
     def _by_name(self) -> dict[str, Any]:
         # The notebook may have variables of its own that are named ``In`` and ``Out``.

@@ -22,7 +22,7 @@ from nbos_kernel.internal.kinds import parts
 from nbos_kernel.internal.kinds.identities import IDENTITIES
 from nbos_kernel.internal.objects import folding, scanner
 from nbos_kernel.internal.objects.heap import Found, Scan, is_base
-from nbos_kernel.internal.objects.layouts import Sort, likely_sort
+from nbos_kernel.internal.objects.layouts import Sort, described, likely_sort
 from nbos_kernel.internal.objects.loading import items_of_queue
 from nbos_kernel.objects.classify import (
     ATOMS,
@@ -47,7 +47,7 @@ Made = TypeVar("Made")
 _STRIDE = 4096
 # An object that the scanner would hand back outweighs so many plain ones.
 _ODD = 16
-_NOTHING, _PARTS, _INSTANCE = Sharing.NOTHING, Sharing.PARTS, Sort.INSTANCE
+_NOTHING, _PARTS, _INSTANCE, _DESCRIBED = Sharing.NOTHING, Sharing.PARTS, Sort.INSTANCE, Sort.DESCRIBED
 # Most objects are in one of these: told apart here, and not by a kind, because that is faster.
 _LIST, _DICT, _TUPLE = "list", "dict", "tuple"
 _CONTAINERS: dict[type, str] = {
@@ -89,6 +89,7 @@ class Facts:
         self.entries: set[int] = set()  # the objects at which the walk ends and the heap begins; the heap's blocks are tokens
         self.nodes = self.items = 0  # of the heap
         self.has_outside = False  # the heap refers to more than builtin containers and values
+        self.has_pins_in_heap = False  # only the pickle or the load of a group shows this
         self.codes: list[CodeType] = []  # of the notebook's functions
         self.calls: set[tuple[str, str]] = set()  # the home and the name of each function, class and module of a library
         self.identities: set[int] = set()  # the integers below that are the addresses of objects
@@ -331,6 +332,8 @@ class Walker:
                 sort = likely_sort(cls)
                 run = run + 1 if sort else run if id(obj) in self._seen or id(obj) in frozen else max(0, min(run, MANY) - _ODD)
                 if sort >= _INSTANCE and (run >= MANY or (container or cls in TABLES) and len(obj) >= MANY) and self._enters(obj):
+                    continue
+                if sort is _DESCRIBED and (tree := described(cls)) is not None and tree.is_entry(obj) and self._enters(obj):
                     continue
             if id(obj) in by_name:
                 facts.by_name = True

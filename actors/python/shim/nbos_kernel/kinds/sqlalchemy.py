@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from nbos_kernel.internal.objects.layouts import Described, likely_sort
 from nbos_kernel.objects.kind import Kind
+from nbos_kernel.stored import stored
 
 
 class Mapping(Kind):
@@ -12,3 +14,24 @@ class Mapping(Kind):
 
     def stays(self, part: Any) -> str | None:
         return "mapped classes belong to their process"
+
+
+class Row(Described):
+    types, exact = ("sqlalchemy.engine.row.Row",), True
+
+    def reduce(self, pickler: Any, row: Any) -> Any:
+        return pickler.whole(row)
+
+    def describe(self, row: Any) -> tuple[Any, ...]:
+        """Its hook reads the description of the columns, so that must be an outside object, which is loaded first."""
+        state = row.__getstate__()
+        if state.keys() != {"_parent", "_data"} or likely_sort(state["_parent"].__class__):
+            return ()
+        return b"", (described_row, type(row), state["_parent"], state["_data"])
+
+
+@stored("sqlalchemy.described_row")
+def described_row(_memory: bytes, cls: Any, columns: Any, values: Any) -> Any:
+    made = cls.__new__(cls)
+    made.__setstate__({"_parent": columns, "_data": values})
+    return made

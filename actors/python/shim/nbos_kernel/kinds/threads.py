@@ -13,6 +13,7 @@ import threading
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
+from nbos_kernel.internal.objects.layouts import Described
 from nbos_kernel.kinds.instances import instance
 from nbos_kernel.kinds.unpicklable import WORKS_HERE, Apart
 from nbos_kernel.objects.classify import ATOMS
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
 
 _LOCK, _RLOCK = type(threading.Lock()), type(threading.RLock())
 _JOIN_SECONDS = 60
+_OF_FUTURE = {"_condition", "_state", "_result", "_exception", "_waiters", "_done_callbacks"}
 _OWNER = re.compile(r"owner=(\d+) count=(\d+)")
 
 
@@ -77,7 +79,7 @@ class Local(Kind):
         return local_of, (type(local), *_made_with(local)), dict(local.__dict__), None, None, set_local
 
 
-class Future(Kind):
+class Future(Described):
     types = (concurrent.futures.Future,)
     exact = True
 
@@ -87,6 +89,12 @@ class Future(Kind):
 
     def reduce(self, pickler: StatePickler, future: Any) -> Any:
         return finished_future, (), dict(vars(future)), None, None, set_local
+
+    def describe(self, future: Any) -> tuple[Any, ...]:
+        """Its lock and its waiters play no part once it has ended."""
+        if vars(future).keys() != _OF_FUTURE or future._waiters or future._state in ("PENDING", "RUNNING"):
+            return ()
+        return b"", (ended_future, future._state, future._result, future._exception, *future._done_callbacks)
 
 
 class Process(Apart):
@@ -259,6 +267,13 @@ def idle_thread(cls: Any) -> Any:
 @stored("threads.finished_future")
 def finished_future() -> Any:
     return concurrent.futures.Future()
+
+
+@stored("rebuild.ended_future")
+def ended_future(_memory: bytes, state: str, result: Any, error: Any, *callbacks: Any) -> Any:
+    made = finished_future()
+    made._state, made._result, made._exception, made._done_callbacks = state, result, error, list(callbacks)
+    return made
 
 
 @stored("threads.finished_process")

@@ -19,8 +19,10 @@ from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.compat import cloudpickle
 from nbos_kernel.internal.kinds import hints
+from nbos_kernel.internal.objects.layouts import Described
 from nbos_kernel.objects.classify import SHARED_BYTES
 from nbos_kernel.objects.digests import Shown
+from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.kind import Call, Found, Kind, Sharing
 from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.settings import modules
@@ -118,7 +120,7 @@ class Pattern(Kind):
         return f"pattern {pattern.pattern!r} {pattern.flags}", []
 
 
-class Match(Kind):
+class Match(Described):
     types = (re.Match,)
     exact = True
 
@@ -135,6 +137,10 @@ class Match(Kind):
                 continue
             return match_again, where
         return pickler.pin(match, "the search that made it cannot be repeated")
+
+    def describe(self, match: Any) -> tuple[Any, ...]:
+        is_repeatable = type(match.string) in (str, bytes) and match.re.pattern is not None
+        return (b"", (described_match, match.re, match.string, match.pos, match.endpos, *match.span())) if is_repeatable else ()
 
 
 class Scanner(Kind):
@@ -242,6 +248,16 @@ def match_again(pattern: Any, how: str, text: Any, start: int, end: int, regs: A
         if match is not None and match.regs == regs:
             return match
     raise LookupError(pattern)
+
+
+@stored("rebuild.described_match")
+def described_match(_memory: bytes, pattern: Any, text: Any, start: int, end: int, *span: Any) -> Any:
+    text = short_text(text)
+    for find in (pattern.match, pattern.fullmatch) if span[0] == start else ():
+        if (match := find(text, start, end)) is not None and match.span() == span:
+            return match
+    search = Matches(pattern, text, start, end)
+    return (search if len(text) < SHARED_BYTES else FILLING.made.setdefault((id(pattern), id(text), start, end), search))[span]
 
 
 @stored("values.Matches")

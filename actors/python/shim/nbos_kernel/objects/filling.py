@@ -51,6 +51,8 @@ class Filling:
         self.filled: dict[int, Filled] = {}
         # The heaps of the load at hand (``loading``).
         self.heaps: list[Any] = []
+        # The makers of nodes keep here what many nodes of the load at hand need.
+        self.made: dict[Any, Any] = {}
         self._old: dict[bytes, Any] = {}
         self._new: Untouched | None = None
         self._all: weakref.WeakSet[Untouched] = weakref.WeakSet()
@@ -68,7 +70,7 @@ class Filling:
         try:
             yield self._new
         finally:
-            self.filled, self.heaps, self._old, self._new = {}, [], {}, None
+            self.filled, self.heaps, self.made, self._old, self._new = {}, [], {}, {}, None
 
     def touched(self, *, goes_on: bool = False) -> None:
         """Code of the notebook runs or has run. `goes_on`: on a thread or in a task, also while groups are loaded."""

@@ -121,6 +121,11 @@ class PinBook:
         """The real object of a pin, if it is here."""
         return _firm(self._owned_by_id.get(pin_id))
 
+    def class_of(self, pin_id: str) -> type | None:
+        """The class of a pin's object, if that is or has just been here."""
+        held = self._owned_by_id.get(pin_id)
+        return None if held is None else held.cls if type(held) is _Loose else type(held)
+
     def let_go(self, pin_id: str) -> None:
         """The object is here but has lost touch with what it worked with: it is no better than elsewhere."""
         obj = _firm(self._owned_by_id.pop(pin_id))

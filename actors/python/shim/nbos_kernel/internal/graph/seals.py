@@ -18,16 +18,17 @@ from typing import Any
 from nbos_kernel.graph.groups import CLASS_PREFIX, Group, is_class, scan_cost, segments_cost
 from nbos_kernel.graph.pickler import StatePickler
 from nbos_kernel.graph.session import Session
-from nbos_kernel.graph.walk import Facts
+from nbos_kernel.graph.walk import Facts, Walker
 from nbos_kernel.internal.graph.routes import Island
 from nbos_kernel.internal.kinds import hints
 from nbos_kernel.internal.kinds.twins import TWINS
 from nbos_kernel.internal.objects import layouts, scanner
 from nbos_kernel.internal.objects.heap import Unit, rules
-from nbos_kernel.kinds import classes
+from nbos_kernel.kinds import classes, pickle_hooks
+from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import ATOMS, referents
 from nbos_kernel.objects.kind import known
-from nbos_kernel.objects.pins import Pin, PinKind
+from nbos_kernel.objects.pins import BOOK, Pin, PinKind
 from nbos_kernel.settings import modules
 from nbos_kernel.settings.modules import TRACKED
 from nbos_kernel.wire.chunks import Interrupted
@@ -49,12 +50,28 @@ _OF_FUNCTION = operator.attrgetter(*"__name__ __qualname__ __module__ __doc__ __
 
 def is_worth(group: Group) -> bool:
     facts = group.facts
-    if not scanner.IS_LOADED or any(pin.kind != "autograd" for pin in group.pins):
+    if not scanner.IS_LOADED or group.travelling is None or any(pin.kind != "autograd" and not BOOK.is_own(pin) for pin in group.pins):
         return False
     if facts.identities and any(map(is_class, group.members)):
         return False
     spared = _PER_OBJECT * len(facts.tokens) + _PER_TWIN * TWINS.count(facts.addresses) + segments_cost(facts)
     return spared >= _WORTH + scan_cost(facts) + _PER_VALUE * sum(map(len, _values(group)))
+
+
+def is_worth_now(session: Session, group: Group) -> bool:
+    """Beside threads a new seal takes two passes, and a pinned object is most likely at work there."""
+    return is_worth(group) and not (session.chunks.copies and _own_pins(group))
+
+
+def prepare(group: Group, memo: Any, before: Group | None) -> None:
+    """The group has just been pickled with this memo."""
+    if _own_pins(group) and is_worth(group):
+        has_failed = before is not None and before.travelling is None and before.pins == group.pins
+        group.travelling = None if has_failed else (memo.copy().keys() & group.facts.tokens) - BOOK.owned_ids().keys()
+
+
+def _own_pins(group: Group) -> dict[str, Pin]:
+    return {pin.id: pin for pin in group.pins if pin.kind != "autograd" and BOOK.is_own(pin)}
 
 
 def _values(group: Group) -> list[list[Any]]:
@@ -83,7 +100,17 @@ def of(session: Session, group: Group, nans: frozenset[int], inside: Iterable[in
             if (seal := _of_code(session.values(group).values())) is not None:
                 return seal
     named = chain(nans, map(id, chain.from_iterable(_values(group))), *(it.entries for it in group.islands))
-    return _sign(_Describer(session, group.facts), lambda: session.values(group), named, [*inside], [*outside])
+    # The describer takes out each pin that it meets.
+    own = _own_pins(group)
+    describer = _WithPins(session, group, own) if own else _Describer(session, group.facts)
+    seal = _sign(describer, lambda: session.values(group), named, [*inside], [*outside])
+    return None if own else seal
+
+
+def note_failure(group: Group) -> None:
+    """The group has got no seal right after its pickle."""
+    if _own_pins(group):
+        group.travelling = None
 
 
 def _of_code(made: Iterable[Any]) -> int | None:
@@ -130,7 +157,7 @@ def without_hooks(session: Session, group: Group, free: Container[int]) -> int |
 
 def _sign(describer: _Describer, read: Callable[[], dict[str, Any]], named: Iterable[int], *addresses: list[int]) -> int | None:
     codec, facts = describer.session.codec, describer.facts
-    how = rules(layouts.to_sign, codec.singletons, [*codec.by_name, *named], codec.check or (lambda: None))
+    how = rules(describer.layout, codec.singletons, [*codec.by_name, *named], codec.check or (lambda: None))
     # Only its reference count shows that an object is still private to a segment.
     counts = any(segment.ids for cut in facts.cuts.values() for segment in cut.segments)
     try:
@@ -155,6 +182,9 @@ class _Describer(StatePickler):
         if self._rounds > _ROUNDS:
             raise scanner.Refused
         return list(map(self.describe, hidden))
+
+    def layout(self, cls: Any) -> layouts.Layout:
+        return layouts.to_sign(cls)
 
     def describe(self, obj: Any) -> Any:
         cls: Any = type(obj)
@@ -186,6 +216,36 @@ class _Describer(StatePickler):
 
     def received(self, pin: Pin) -> Pin:
         return pin
+
+
+class _WithPins(_Describer):
+    """A pinned object counts by its pin, and by what the walk finds between it and the objects that travel."""
+
+    def __init__(self, session: Session, group: Group, unmet: dict[str, Pin]) -> None:
+        super().__init__(session, group.facts)
+        self._unmet, self._owned = unmet, BOOK.owned_ids()
+        self._pinned_classes = {id(BOOK.class_of(it)) for it in unmet}
+        self._walker = Walker(session.namespace, session.codec.by_name, session.codec.singletons, {}, check=_give_up)
+        self._walker.ends = group.travelling or ()
+
+    def layout(self, cls: Any) -> layouts.Layout:
+        """A hook may read the state of a pinned object, which the scanner cannot see."""
+        layout = layouts.to_sign(cls)
+        has_hook = layout.is_derived and layout.sort is not layouts.Sort.ARRAY and (pickle_hooks.of(cls) or known(cls).reduce)
+        return layouts.Layout(layouts.Sort.OTHER) if has_hook or id(cls) in self._pinned_classes else layout
+
+    def pin(self, obj: Any, why: str) -> Any:
+        if id(obj) not in self._owned or (old := self._unmet.pop(self._owned[id(obj)].id, None)) is None:
+            raise scanner.Refused
+        below = self._walker.place(old.id, obj)
+        names = [sorted(it) for it in (below.reads, below.classes, below.uses)]
+        # The book holds the object again, as after any look.
+        return rebuild.pinned, (BOOK.pin(obj, old.name, old.why).id, below.tokens, names)
+
+
+def _give_up() -> None:
+    """The walk has gone through thousands of objects, so a seal would spare little."""
+    raise scanner.Refused
 
 
 class _WithoutHooks(_Describer):

@@ -24,9 +24,10 @@ from nbos_kernel.internal.objects import layouts, loading, scanner
 from nbos_kernel.internal.objects.scanner import Refused
 from nbos_kernel.internal.objects.values import flags_of, section_of
 from nbos_kernel.internal.wire import pages
-from nbos_kernel.objects.classify import ATOMS
+from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.objects.kind import Call, known
 from nbos_kernel.objects.libraries import library_of
+from nbos_kernel.objects.pins import Pin
 from nbos_kernel.objects.segments import Store, Stored
 from nbos_kernel.objects.singletons import Singletons
 from nbos_kernel.objects.survey import MANY
@@ -238,6 +239,9 @@ class Heap:
             for key, parts in columns.items()
         }
         self.is_written = False
+        # The pins among its outside objects, and the names of variables for them. Both go by the pins' ids.
+        self.pins: dict[str, Pin] = {}
+        self.names: dict[str, str] = {}
         self._used: dict[int, Call] = {}
         # The nodes to which its outside objects lead. With more of them, the segments of the Python path are faster.
         self._early: set[int] = set()
@@ -255,6 +259,13 @@ class Heap:
             self._early.add(id(obj))
             return None
         return self._use(id(obj), Call(loading.node, self.call, number))
+
+    def note(self, pin: Pin) -> None:
+        """The hash of a key may need a pinned object, and its failure would cost the whole heap."""
+        classes = (it for it in self.call.arguments[0] if is_a(it, type))
+        if pin.kind != "object" or (not self.pins and any(layouts.to_copy(it).has_own_hash for it in classes)):
+            raise Refused
+        pin.name, self.pins[pin.id] = self.names.get(pin.id, pin.name), pin
 
     def mark_written(self) -> None:
         """The pickle has the outside objects and the units."""
@@ -274,10 +285,13 @@ class Heap:
             _BASES.update(bases)
         return self._use(id(array), self._arrays[id(array)]) if id(array) in self._arrays else None
 
+    def is_used(self) -> bool:
+        return bool(self._used)
+
     def check_use(self) -> None:
         """The walk also meets entries that pickles leave out, and whose outside objects may not load. An entry is not missed where the
         pickle has used another node, which may lead to it."""
-        if not self._used or (self._has_outside and self._used.keys() < self._entries):
+        if self._has_outside and self._used.keys() < self._entries:
             raise Refused
 
     def _use(self, key: int, call: Call) -> Call:
@@ -290,6 +304,28 @@ class Heap:
         self.units.append(unit)
         data = unit.content if isinstance(unit.content, bytes) else Stored.mark(unit.content)
         return data, list(map(self._scan.outside.__getitem__, unit.outside)), container
+
+
+class Needed(BaseException):
+    """The pickle has come to a node of a heap that was to stay behind. This is no `Exception`, as `Refused` is none."""
+
+
+class Unsent(Heap):
+    """A heap to which only pinned objects lead, as the private data of a generator. It stays with them."""
+
+    def __init__(self, scan: Scan, tokens: Iterable[int], entries: set[int]) -> None:
+        super().__init__(scan, (), set())
+        self._blocks, self._entries = {~token for token in tokens if token < 0}, entries
+        for block in self._blocks:
+            scan.sweep(block)
+
+    def elements(self, array: Any) -> Call | None:
+        if id(array) in self._entries:
+            raise Needed
+        return None
+
+    def _use(self, key: int, call: Call) -> Call:
+        raise Needed
 
 
 def _may_take_notes() -> bool:

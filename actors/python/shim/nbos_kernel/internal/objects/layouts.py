@@ -7,10 +7,11 @@ import collections
 import copyreg
 import enum
 import functools
+import gc
 import struct
 import sys
 from collections.abc import Callable
-from types import GetSetDescriptorType, MemberDescriptorType, SimpleNamespace
+from types import GetSetDescriptorType, MemberDescriptorType, MethodDescriptorType, SimpleNamespace
 from typing import Any, NamedTuple
 
 from nbos_kernel.compat import sets
@@ -19,6 +20,7 @@ from nbos_kernel.objects.classify import defines, is_notebook_class
 from nbos_kernel.objects.digests import Named
 from nbos_kernel.objects.kind import Kind, Sharing, known
 from nbos_kernel.objects.survey import is_value
+from nbos_kernel.stored import stored
 
 # As in `reader.rs`.
 Sort = enum.IntEnum(
@@ -36,7 +38,9 @@ _MANAGED_DICT, _HAVE_GC = 1 << 4, 1 << 14
 # Kinds enter a function here for a class of compiled code, so that its small instances become nodes. It gives the `Description` of
 # `reader.rs`, the tuple for `Witnesses::new`, or an empty tuple. The arguments in there must not be made for it, but for atoms.
 DESCRIBERS: dict[type, Callable[[Any], tuple[Any, ...]]] = {}
-# These functions keep here what they have found out about an object that many others share, by its address.
+# A description in place of the function holds for all instances, and the scanner adds the referents of each to its arguments.
+Describer = Callable[[Any], Any] | tuple[Any, ...] | None
+# Describers keep here what they have found out about an object that many others share, by its address.
 IN_THIS_SCAN: dict[int, Any] = {}
 
 
@@ -58,6 +62,30 @@ class WithoutHooks(Kind):
     """The `reduce` of such a kind copies just the attributes, so the scanner may do that in its place."""
 
 
+class Described(Kind):
+    """Such a kind has a `reduce`, and makes nodes as `DESCRIBERS` does. Its objects have no memory that others could share."""
+
+    def describer(self, cls: Any) -> Describer:
+        return self.describe
+
+    def describe(self, x: Any) -> tuple[Any, ...]:
+        raise NotImplementedError
+
+    def is_entry(self, x: Any) -> bool:
+        """Whether it leads to many of its kind, with no large container in between."""
+        return False
+
+
+def described(cls: Any) -> Described | None:
+    kind = getattr(known(cls).reduce, "__self__", None)
+    return kind if isinstance(kind, Described) else None
+
+
+def can_lend(cls: Any) -> bool:
+    """Whether a node may lie in the memory of an instance."""
+    return cls in DESCRIBERS or _is_array(cls)
+
+
 class Layout(NamedTuple):
     sort: Sort
     is_derived: bool = False
@@ -69,7 +97,7 @@ class Layout(NamedTuple):
     # The instances are texts with attributes.
     has_text: bool = False
     # This is its describer, or the `size` of a constant.
-    function: Callable[[Any], Any] | None = None
+    function: Describer = None
 
     def for_scanner(self, singletons: list[int]) -> tuple[Any, ...]:
         names = ["__dict__" if self.can_share_attributes else "", dict, *self.slots]
@@ -129,6 +157,10 @@ def to_copy(cls: Any) -> Layout:
         return _ARRAY._replace(function=DESCRIBERS.get(cls))
     if cls in DESCRIBERS:
         return Layout(Sort.DESCRIBED, function=DESCRIBERS[cls])
+    if (kind := described(cls)) is not None and (describer := kind.describer(cls)) is not None:
+        return Layout(Sort.DESCRIBED, function=describer)
+    if _is_struct_sequence(cls):
+        return Layout(Sort.DESCRIBED, function=(b"", (struct_sequence, cls)))
     if cls in CONSTANTS:
         return Layout(Sort.CONSTANT, function=CONSTANTS[cls].size)
     if issubclass(cls, (set, frozenset)) and not sets.IS_KNOWN:
@@ -162,15 +194,16 @@ def to_copy(cls: Any) -> Layout:
 
 def to_copy_beside_threads(cls: Any) -> Layout:
     """A function in Python would let the threads run."""
-    return to_copy(cls)._replace(function=None)
+    return layout._replace(function=None) if callable((layout := to_copy(cls)).function) else layout
 
 
 @functools.lru_cache(maxsize=4096)
 def likely_sort(cls: type) -> Sort:
     """For the walk, as `to_copy` said once. Classes and arrays are no entries, but may lie among plain objects."""
-    return (
-        Sort.VALUE if issubclass(cls, type) or (sort := to_copy(cls).sort) is Sort.ARRAY else Sort.OTHER if sort >= Sort.DESCRIBED else sort
-    )
+    if issubclass(cls, type) or (sort := to_copy(cls).sort) is Sort.ARRAY:
+        return Sort.VALUE
+    # Models have many functions and tensors, and are better off with a seal.
+    return Sort.OTHER if cls in DESCRIBERS or sort is Sort.CONSTANT else sort
 
 
 @functools.lru_cache(maxsize=4096)
@@ -191,6 +224,22 @@ def _is_value_of_a_library(cls: Any) -> bool:
     if not kind.is_value or kind.reduce or kind.sharing is Sharing.PARTS or getattr(kind.digest, "__func__", None) is Named.digest:
         return False
     return _nearest(cls, "__hash__") not in (None, object.__hash__) and not is_notebook_class(cls)
+
+
+def _is_struct_sequence(cls: Any) -> bool:
+    """As the result of ``os.stat`` or ``torch.topk``. A trial shows whether its referents are the fields that its constructor takes."""
+    if cls.__bases__ != (tuple,) or type(vars(cls).get("__reduce__")) is not MethodDescriptorType or known(cls).reduce:
+        return False
+    try:
+        fields = list(range(cls.n_fields))
+        return gc.get_referents(cls(fields)) in (fields, [cls, *fields])
+    except (AttributeError, TypeError):
+        return False
+
+
+@stored("rebuild.struct_sequence")
+def struct_sequence(_memory: bytes, cls: Any, *referents: Any) -> Any:
+    return cls(referents[referents[0] is cls :][: cls.n_fields])
 
 
 def _slots(cls: type) -> dict[str, Any]:

@@ -18,6 +18,7 @@ from nbos_kernel.internal.objects.layouts import DESCRIBERS, Layout, Sort, to_co
 from nbos_kernel.internal.objects.scanner import BLOCK
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.filling import FILLING, Filled
+from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.objects.survey import MANY
 from nbos_kernel.stored import stored
 
@@ -62,7 +63,7 @@ def load(outside: list[Any], blocks: list[int], units: list[Unit]) -> Loaded:
     if not heap.update(made, pieces):
         heap = Loaded()
         heap.update(made, pieces)
-    heap.outside, heap.entries = outside, set()
+    heap.outside, heap.entries, heap.has_pins = outside, set(), bool(BOOK.loaded)
     FILLING.heaps.append(heap)
     return heap
 
@@ -73,6 +74,7 @@ class Loaded:
     def __init__(self) -> None:
         self.blocks: dict[int, _Part] = {}
         self.outside: list[Any] = []
+        self.has_pins = False
         # The identities of the nodes that the rest of the group refers to.
         self.entries: set[int] = set()
         self._pieces: dict[int, list[_Part]] = {}
