@@ -167,3 +167,24 @@ x = [tokenize(['a b'] * 2000, ['a'] * 2000), *(tokenize('b a', return_tensors='p
     changes = "all[0].pad(5)", "all[1].truncate(1); all[1].pad(3)", "all[2].set_sequence_id(1)", "x[3]['label'] = 1; first = all[0]"
     asked = "print([(it.tokens, it.n_sequences, vars(it)) for it in all[:4]], x[3], x[3].word_ids(), x[3].n_sequences, first is x[0][0])"
     check_beside_plain([made, is_scanned, *changes, CRASH, asked, "all[3].note = 1", CRASH, asked, MOVE, asked])
+
+
+def test_thousands_of_rows_of_a_query_keep_their_columns_and_their_values():
+    made = """
+import sqlalchemy as sa
+query = sa.text("WITH RECURSIVE t(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM t WHERE n < 3000) SELECT n, '[]' tags FROM t")
+with sa.create_engine('sqlite://').connect() as db: rows = db.execute(query.columns(n=sa.Integer, tags=sa.JSON)).all()
+del db, query
+first, tags = rows[0], rows[1].tags
+"""
+    asking = "tags.append(1); print(rows[:2], rows[5]._asdict(), first is rows[0], rows[9]._mapping['n'])"
+    check_beside_plain([made, MOVE, asking, CRASH, asking])
+
+
+def test_a_seal_covers_the_small_columns_of_arrow():
+    made = """
+import numpy as np, pandas as pd, pyarrow as pa
+memory = np.zeros(3); x = [pd.DataFrame({'s': ['a', 'b'], 'n': n}) for n in range(300)] + [pa.chunked_array([memory])]
+"""
+    asking = "print(x[0], x[-1][0])"
+    check_beside_plain([made, "memory[0] = 4; x[-1][0].as_py()", CRASH, asking, "x[0]['s'].array[1] = 'c'", CRASH, asking])

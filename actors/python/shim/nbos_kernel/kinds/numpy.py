@@ -178,6 +178,9 @@ class DType(Shown):
     def children(self, dtype: Any) -> Iterable[Any]:
         return (dtype.metadata or {}).values()
 
+    def state(self, dtype: Any, digest: Callable[[Any], bytes]) -> Any:
+        return dtype.str if dtype.kind in "mM" and dtype.metadata is None and dtype.fields is None else None
+
 
 class UFunc(Shown):
     """A ufunc of a library by its name, one that was made from a function by that function."""

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import gc
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
 import numpy
 import pandas
 
 from nbos_kernel.internal.kinds import additions
+from nbos_kernel.internal.objects.layouts import is_only_attributes
 from nbos_kernel.kinds import instances
 from nbos_kernel.kinds import numpy_memory as arrays
 from nbos_kernel.objects.classify import is_notebook_class
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
 # What is made again with a frame. Anything else that is in its dictionary and not in its state was put there by the
 # notebook, or belongs to a class whose `_metadata` leaves out what pandas has in its own (a series' name).
 _MADE_AGAIN = frozenset({"_mgr", "_flags", "_item_cache", "_is_copy", "_metadata"})
+_CACHES = frozenset({"_id", "_references", "_cache"})
 _ALWAYS_COPIES = int(pandas.__version__.partition(".")[0]) >= 3
 
 
@@ -65,6 +67,14 @@ class NDFrame(Kind):
         extras = {name: value for name, value in own.items() if name not in _MADE_AGAIN and name not in state}
         return (*reduced[:2], (state, extras), None, None, set_frame)
 
+    def state(self, frame: Any, digest: Callable[[Any], bytes]) -> Any:
+        manager = getattr(frame, "_mgr", None) if _is_of_pandas(type(frame)) else None
+        if manager is None or not hasattr(manager, "blocks"):
+            return None
+        blocks = [(id(it), id(getattr(it, "refs", None)), it.values, _places(it)) for it in manager.blocks]
+        own = {name: it for name, it in vars(frame).items() if name not in _MADE_AGAIN}
+        return id(manager), blocks, own, frame._metadata, frame.flags.allows_duplicate_labels, *manager.axes
+
 
 class Frame(NDFrame):
     types = ("pandas.DataFrame", "pandas.core.frame.DataFrame")
@@ -98,6 +108,10 @@ class Index(Kind):
         """Only its names can change. Before copy-on-write every frame made from another one has the same."""
         return Sharing.OBJECT if copy_on_write() else Sharing.NOTHING
 
+    def state(self, index: Any, digest: Callable[[Any], bytes]) -> Any:
+        """The levels of a `MultiIndex` travel from its cache."""
+        return None if isinstance(index, pandas.MultiIndex) else _without_caches(index)
+
     def digest(self, index: Any) -> Found:
         frequency = getattr(index, "freqstr", None) if hasattr(index, "freq") else None
         kind = type(index).__name__
@@ -127,7 +141,7 @@ class CopiedIndex(Kind):
         own = vars(index)
         if "_data" in own:
             _walk_values(walker, own["_data"])
-        walker.push(*(value for name, value in own.items() if name not in ("_data", "_id", "_references", "_cache")))
+        walker.push(*(value for name, value in own.items() if name != "_data" and name not in _CACHES))
 
 
 class OlderIndex(Kind):
@@ -155,6 +169,15 @@ class Column(Kind):
             return f"{kind} {column.dtype} {len(column)} {hash_of(column.to_numpy().tobytes())}", []
         values = [repr(it) if type(it).__module__.startswith("pandas.") else it for it in column]
         return f"{kind} {column.dtype} {len(column)}", [("<values>", values)]
+
+
+class BackedColumn(Kind):
+    """Times, categories and texts without Arrow."""
+
+    types = ("pandas._libs.arrays.NDArrayBacked",)
+
+    def state(self, column: Any, digest: Callable[[Any], bytes]) -> Any:
+        return None if (own := _without_caches(column)) is None else (own, column._ndarray, column.dtype)
 
 
 class ArrowColumn(Kind):
@@ -233,6 +256,10 @@ class DType(Kind):
             return (vars(dtype),)
         return dtype.categories if dtype.categories.dtype == object else ()
 
+    def state(self, dtype: Any, digest: Callable[[Any], bytes]) -> Any:
+        cls: Any = type(dtype)
+        return _without_caches(dtype) if is_only_attributes(cls) else None
+
     def digest(self, dtype: Any) -> Found:
         return f"{type(dtype).__name__} {dtype}", attributes(dtype, frozenset({"_cache"}))
 
@@ -271,6 +298,16 @@ class Flags(Kind):
 
 def _is_of_pandas(cls: type) -> bool:
     return cls.__module__.partition(".")[0] == "pandas"
+
+
+def _without_caches(obj: Any) -> dict[str, Any] | None:
+    """The attributes that no mere read changes. A class of others may have more state than these."""
+    return {name: it for name, it in vars(obj).items() if name not in _CACHES} if _is_of_pandas(type(obj)) else None
+
+
+def _places(block: Any) -> Any:
+    places = block.mgr_locs.indexer
+    return (places.start, places.stop, places.step) if type(places) is slice else places
 
 
 def _is_known(values: Any) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from nbos_kernel.objects import rebuild
@@ -10,6 +11,8 @@ from nbos_kernel.objects.kind import Call, Kind, Sharing, full_name
 
 # A smaller buffer costs less than a reference to it (bytes).
 _WORTH_SHARING = 256
+# Many slices may have one large buffer, which a seal must read only once (bytes).
+_SMALL = 16 << 10
 
 
 class DataType(Shown):
@@ -19,6 +22,19 @@ class DataType(Shown):
 
     def sharing(self, cls: type) -> Sharing:
         return Sharing.NOTHING if full_name(cls) in self.types else Sharing.OBJECT
+
+    def state(self, kind: Any, digest: Callable[[Any], bytes]) -> Any:
+        return str(kind) if full_name(type(kind)) in self.types else None
+
+
+class Column(Kind):
+    types = ("pyarrow.lib.ChunkedArray",)
+
+    def state(self, column: Any, digest: Callable[[Any], bytes]) -> Any:
+        """Its memory may be that of an array of numpy, and change."""
+        if full_name(type(kind := column.type)) not in DataType.types or column.get_total_buffer_size() > _SMALL:
+            return None
+        return str(kind), [(it.offset, len(it), [part is None or part.to_pybytes() for part in it.buffers()]) for it in column.chunks]
 
 
 class Buffer(Kind):

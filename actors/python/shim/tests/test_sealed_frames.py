@@ -1,0 +1,55 @@
+"""Many small frames have a seal, which each change to one of them has to break."""
+
+import pytest
+from moving import moving
+
+MAKING = """
+import numpy as np, pandas as pd
+def frame():
+    times = pd.date_range('2020', periods=3)
+    columns = {'v': 1.0, 'w': 2.0, 's': 'a', 'c': pd.Categorical([*'aba']), 't': times, 'z': times.tz_localize('UTC')}
+    return pd.DataFrame(columns | {'n': pd.array([1, None, 3]), 'p': times.to_period(), 'l': [[], [], []]}, times)
+x = [frame() for _ in range(80)] + [pd.Series([1, 2]), frame().set_index(['s', 'c'])]
+def shown(it):
+    labels = [(axis.names, getattr(axis, 'freq', 0), getattr(axis, 'note', 0)) for axis in it.axes]
+    return it.to_string(), repr(np.ravel(it.dtypes)), labels, it.attrs, it.flags, getattr(it, 'name', 0)
+"""
+CHANGES = [
+    "x[0].iloc[0, 0] = 5",
+    "x[0].iloc[0, 2] = 'b'",
+    "x[0].iloc[1, 2] = None",
+    "x[0].iloc[0, 3] = 'b'",
+    "x[0].iloc[0, 4] = pd.NaT",
+    "x[0].iloc[0, 5] = pd.NaT",
+    "x[0].iloc[1, 6] = 1",
+    "x[0].iloc[0, 7] = pd.NaT",
+    "x[0].iloc[0, 8].append(1)",
+    "x[0]['s'].array[2] = 'c'",
+    "x[0]['c'] = x[0]['c'].cat.as_ordered()",
+    "x[0]['z'] = x[0]['z'].dt.tz_convert('CET')",
+    "x[0].index.name = 'day'",
+    "x[0].index.freq = None",
+    "x[0].index.note = 1",
+    "x[0].columns = [*'wvsctznpl']",
+    "x[0].attrs['unit'] = 'm'",
+    "x[0].flags.allows_duplicate_labels = False",
+    "x[0].name = 'first'",
+    "del x[0]['v']",
+    "x[-2].name = 'n'",
+    "x[-2].index += 1",
+    "x[-1].index.names = 'a', 'b'",
+]
+SEAL = "get_ipython().kernel._state.groups.by_member['x'].seal"
+
+
+@pytest.mark.heavy
+def test_each_change_reaches_the_standby_with_its_cell():
+    with moving() as session:
+        session.run(MAKING)
+        asking = "print([shown(x[at]) for at in (0, -1, -2)])"
+        for change in CHANGES:
+            before = session.run(asking)
+            assert session.run(f"{SEAL} is None") == "False"
+            session.run(change)
+            assert session.manifest.follow(session.there) == []
+            assert session.there.execute(asking).text.strip() == session.run(asking) != before, change
