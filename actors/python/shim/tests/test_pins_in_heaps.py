@@ -45,9 +45,10 @@ def test_it_ends_with_its_last_reference():
         assert session.pinned() == []
 
 
-def test_a_key_whose_hash_needs_it_does_not_cost_the_other_variables():
+@pytest.mark.parametrize("base", ["object", "KeyError"])
+def test_a_key_whose_hash_needs_it_does_not_cost_the_other_variables(base):
     with moving() as session:
-        session.run(MAKING, "class Key:\n  def __hash__(self): return hash(self.sum.name)")
+        session.run(MAKING, f"class Key({base}):\n  def __hash__(self): return hash(self.sum.name)")
         session.run("key = Key(); key.sum = client.sum; results[0].table = {key: 1}")
         session.crash()
         assert session.run("bare[7]") == "{'n': 7}"

@@ -216,7 +216,7 @@ class Look:
         group.facts, group.fingerprint, group.layouts, group.seal, group.packed = facts, fingerprint, layouts, None, None
         for name in group.names:
             session.bindings.note(name, id(values[name]))
-        if (payload.pins or group.pins) and (changed or _has_foreign_pins(group)):
+        if (payload.pins or group.pins) and (changed or group.received or _has_foreign_pins(group)):
             pin_search.note(session, group, payload)
             session.groups.repin(group)
         if packed is not None:

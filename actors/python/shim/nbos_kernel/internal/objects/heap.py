@@ -14,6 +14,7 @@ import threading
 import weakref
 from collections.abc import Callable, Container, Iterable
 from dataclasses import dataclass
+from enum import Enum
 from functools import partial
 from itertools import zip_longest
 from types import FunctionType
@@ -262,8 +263,7 @@ class Heap:
 
     def note(self, pin: Pin) -> None:
         """The hash of a key may need a pinned object, and its failure would cost the whole heap."""
-        classes = (it for it in self.call.arguments[0] if is_a(it, type))
-        if pin.kind != "object" or (not self.pins and any(layouts.to_copy(it).has_own_hash for it in classes)):
+        if pin.kind != "object" or (not self.pins and any(map(_has_own_hash, self.call.arguments[0]))):
             raise Refused
         pin.name, self.pins[pin.id] = self.names.get(pin.id, pin.name), pin
 
@@ -326,6 +326,14 @@ class Unsent(Heap):
 
     def _use(self, key: int, call: Call) -> Call:
         raise Needed
+
+
+def _has_own_hash(outside: Any) -> bool:
+    """Whether Python code computes the hash of this object, or of the nodes of this class."""
+    if is_a(outside, type):
+        return layouts.to_copy(outside).has_own_hash
+    cls: Any = type(outside)
+    return type(cls.__hash__) is FunctionType and not issubclass(cls, Enum)
 
 
 def _may_take_notes() -> bool:
