@@ -11,7 +11,10 @@ from test_reading import Watched, session  # noqa: F401
 
 # ruff: noqa: F811 - the fixture is imported
 
-TREE = "import xml.etree.ElementTree as ET; root = ET.fromstring('<r>' + '<a x=\"1\"><b/></a>' * {} + '</r>')"
+# The scanner would take a large tree of the usual class.
+TREE = """import xml.etree.ElementTree as ET
+class Node(ET.Element): __slots__ = ()
+root = ET.fromstring('<r>' + '<a x="1"><b/></a>' * {} + '</r>', ET.XMLParser(target=ET.TreeBuilder(Node)))"""
 
 
 @pytest.mark.parametrize("size", [300, 3000], ids=["inline", "chunks"])
@@ -59,7 +62,7 @@ def shown(it, seen):
     if type(it) is list:
         seen.append(it)
         return [other is it for other in seen].index(True), [shown(part, seen) for part in it]
-    return (it in root[:] and root[:].index(it), it.get('x')) if type(it) is ET.Element else it
+    return (it in root[:] and root[:].index(it), it.get('x')) if isinstance(it, ET.Element) else it
 """
 
 

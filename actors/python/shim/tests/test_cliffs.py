@@ -74,6 +74,11 @@ CASES = {
         "for _ in range(2): x[3][0] += d.timedelta(1)",
         "x[:5]",
     ),
+    "namespaces after a look at their attributes": (
+        "import types; x = [types.SimpleNamespace(a=[n]) for n in range(9000)]; seen = []",
+        "seen.append(vars(x[len(seen)])); seen[0]['a'].append(1); x[0].b = len(seen)",
+        "x[:3], seen, seen[-1] is vars(x[len(seen) - 1])",
+    ),
     "a tree of XML": (
         "import xml.etree.ElementTree as E; x = E.fromstring('<r>' + '<a k=\"1\">s&amp;t<b/>u</a>' * 3000 + '</r>')\n"
         "up = {it: parent for parent in x.iter() for it in parent}; own = x[1][0].attrib; x[0].append(E.Comment('c'))",

@@ -324,6 +324,14 @@ impl Reader {
         })
     }
 
+    /// Whether something else holds a `__dict__` that no loader can set, as the output of `vars` does.
+    #[inline(always)]
+    pub(super) fn lends_attributes(&self, it: Object, layout: Layout) -> Result<bool> {
+        Ok(layout.has_attributes
+            && self.names[layout.names as usize].get().list_item(0)?.text_len() == 0
+            && it.attributes()?.references() > 1)
+    }
+
     /// The one table that has all the content of an object.
     #[inline(always)]
     pub(super) fn container(&self, it: Object, layout: Layout) -> Result<Option<Table>> {

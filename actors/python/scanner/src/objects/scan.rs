@@ -259,7 +259,7 @@ impl Scan {
         let known = self.numbers.near(it.address());
         match known.filter(|number| self.mark(*number) != 0) {
             Some(number) => self.reference(number),
-            None if self.reader.is_named(it) => self.outside(it),
+            None if self.reader.is_named(it) || self.reader.lends_attributes(it, layout)? => self.outside(it),
             None => match self.reader.refine(it, layout) {
                 layout if layout.sort == Sort::Described && !self.describes(it, layout)? => self.outside(it),
                 layout => self.meet(it, layout, known).and_then(|number| self.reference(number)),

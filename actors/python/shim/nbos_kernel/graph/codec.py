@@ -26,7 +26,7 @@ from nbos_kernel.graph.salvage import Salvager
 from nbos_kernel.graph.walk import Facts
 from nbos_kernel.internal.graph import destructors, overwrites
 from nbos_kernel.internal.graph.stale import passes
-from nbos_kernel.internal.kinds import parts
+from nbos_kernel.internal.kinds import dictionaries, parts
 from nbos_kernel.internal.objects import orders, positions, scanner
 from nbos_kernel.internal.objects.heap import Heap, Unsent
 from nbos_kernel.kinds import classes
@@ -43,6 +43,7 @@ from nbos_kernel.wire.streams import Body, Payload, Sink, Source
 Result = TypeVar("Result")
 
 SKELETON_LENGTH = struct.Struct("<I")
+_DICTIONARIES = SKELETON_LENGTH.pack(1)
 
 # The C pickler takes about 1 KiB of stack a level; memory is only taken as far as it is used.
 DEEP_LIMIT = 100_000
@@ -162,6 +163,9 @@ class Codec:
             of=made,
             context=context,
         )
+        if pairs := dictionaries.pairs_of(pickler):
+            sink.write(_DICTIONARIES)
+            pickler.dump(pairs)
         if context is not None:
             context.memo = pickler.memo
         length = sum(memoryview(part).nbytes for part in skeletons)
@@ -213,10 +217,17 @@ class Codec:
         except BaseException:
             destructors.disarm(list(first.memo.copy().values()))
             raise
-        if source.read(SKELETON_LENGTH.size):  # an appendix, which has no skeletons
+        pairs, mark = [], source.read(SKELETON_LENGTH.size)
+        if mark == _DICTIONARIES:
+            pairs, mark = first.load(), source.read(SKELETON_LENGTH.size)
+        if mark:  # an appendix, which has no skeletons
             persistent = Persistent(self.tags())
             persistent.resolve = _resolver(first.memo.copy())
             variables.update(unpickler(persistent).load()[1])
+            persistent.resolve = None
+        first.memo.clear()  # it would count as a holder of dictionaries
+        for pair in pairs:
+            dictionaries.join(*pair)
         return variables, made
 
     def dump_value(self, value: Any) -> Payload:

@@ -2,7 +2,8 @@
 
 The payload of a group is ``u32le skeleton length | skeletons | state``. The skeletons are a pickled
 list (empty for most groups), the state is one pickle of ``(variables, class states)``: one pickle, so
-that aliases survive. A further pickle may follow, the *appendix*, with variables that refer to objects of the first.
+that aliases survive. Two further pickles may follow. After a ``u32le`` 1, one with the same memo lists objects with their
+``dictionaries``. After a 0, the *appendix* has variables that refer to objects of the first.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ import nbos_kernel.extras  # noqa: F401 - its files say what is known of their k
 from nbos_kernel.compat import cloudpickle
 from nbos_kernel.graph.walk import Facts, Walker
 from nbos_kernel.internal.graph import overwrites
-from nbos_kernel.internal.kinds import additions, interned, unhooked
+from nbos_kernel.internal.kinds import additions, dictionaries, interned, unhooked
 from nbos_kernel.internal.kinds.identities import IDENTITIES, identity_of
 from nbos_kernel.internal.objects import exports, layouts, orders
 from nbos_kernel.internal.objects.heap import Heap
@@ -116,6 +117,8 @@ class StatePickler(cloudpickle_package.Pickler):
         # Objects that lie in one block of compiled code, by its address: those met so far, and all that a first pass has met.
         self.families: dict[int, dict[int, Any]] = {}
         self.whole_families: dict[int, dict[int, Any]] = {}
+        # The objects whose ``__dict__`` something else holds too, by their identities.
+        self.lenders: dict[int, Any] = {}
         self._singletons = singletons
         self._facts = facts
         self._plain: set[type] = set()
@@ -149,6 +152,8 @@ class StatePickler(cloudpickle_package.Pickler):
         special = known(cls).reduce
         if special is not None and not (callable(obj) and exports.instance(obj)):
             try:
+                if dictionaries.can_be_set(cls) and instances.shares_attributes(obj):
+                    self.lenders[id(obj)] = obj
                 return special(self, obj)
             except (RecursionError, MemoryError):
                 raise
@@ -258,6 +263,8 @@ class StatePickler(cloudpickle_package.Pickler):
         shared = instances.shares_attributes(obj)
         if shared and by_type is None and (of_class := pickle_hooks.shared_with_class(obj)) is not None:
             return of_class
+        if shared and dictionaries.can_be_set(cls):
+            self.lenders[id(obj)] = obj
         reduced = by_type(obj) if by_type is not None else _reduce_value(obj)
         if isinstance(reduced, str):
             if cloudpickle.lookup_module_and_qualname(obj, name=reduced) is None:
@@ -282,6 +289,7 @@ class StatePickler(cloudpickle_package.Pickler):
                 if state is None and not own:
                     state = own  # the protocol leaves out what is empty
                 if own is not None and (state[0] if isinstance(state, tuple) else state) is own:
+                    self.lenders.pop(id(obj), None)
                     return make, arguments, state, items, pairs, instances.share_attributes
             return reduced
         elif reduced[0] is cls and self._is_notebook_class(cls):

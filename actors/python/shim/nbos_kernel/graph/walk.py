@@ -350,6 +350,8 @@ class Walker:
                     if float in types_in and self._has_nan(obj):
                         self._nan(obj)
             elif container is _DICT:
+                if cls is not dict and obj.__dict__ and id(obj) not in self._seen:
+                    stack.append(obj.__dict__)
                 if share(id(obj)) and obj and not (len(obj) >= MANY and self._cuts_builtin(obj)):
                     self._values(obj.values())
                     self._values(obj)

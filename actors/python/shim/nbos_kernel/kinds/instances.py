@@ -47,7 +47,7 @@ _CONTENT: dict[type, Callable[[Any], Any]] = {
 _BUILTIN = (*_IMMUTABLE, *_CONTENT, object)
 # Sets the class of an object whose own class answers for it.
 _CLASS: Any = vars(object)["__class__"]
-_real_attributes = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.py_object, ctypes.c_void_p)(("PyObject_GenericGetDict", ctypes.pythonapi))
+real_attributes = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.py_object, ctypes.c_void_p)(("PyObject_GenericGetDict", ctypes.pythonapi))
 
 
 class Shape:
@@ -87,7 +87,7 @@ class Shape:
 
 def _attributes(obj: Any) -> Any:
     cls: Any = type(obj)
-    return _real_attributes(ctypes.py_object(obj), None) if covers_attributes(cls) else object.__getattribute__(obj, "__dict__")
+    return real_attributes(ctypes.py_object(obj), None) if covers_attributes(cls) else object.__getattribute__(obj, "__dict__")
 
 
 @functools.lru_cache(maxsize=4096)

@@ -43,7 +43,7 @@ OWNS_NATIVE = "it owns something in compiled code, which only this process has"
 HOOKS = ("__reduce_ex__", "__reduce__", "__getstate__", "__getnewargs__", "__getnewargs_ex__")
 _BARE = (copyreg.__newobj__, copyreg.__newobj_ex__, copyreg._reconstructor, instances.instance)  # type: ignore[attr-defined]
 # Attributes of these names can be computed again, and may be wrong in another process.
-_is_derived = functools.lru_cache(maxsize=4096)(re.compile(r"cache|memo(?!ry)|hash|(?<![a-z])r?lock|mutex", re.IGNORECASE).search)
+is_derived = functools.lru_cache(maxsize=4096)(re.compile(r"cache|memo(?!ry)|hash|(?<![a-z])r?lock|mutex", re.IGNORECASE).search)
 _HANDLE = re.compile(r"handle$|ptr|pointer", re.IGNORECASE)
 # Addresses lie above the first pages of memory; numbers of descriptors and counters lie below.
 _LOWEST_ADDRESS = 1 << 16
@@ -110,7 +110,7 @@ def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
     if not (missing or native or reduced[1][1:]) and attributes and make in _BARE:
         return reduced
     computed = _computed(type(obj), make)
-    left_out = {name: value for name, value in missing.items() if name not in computed and not _is_derived(name)}
+    left_out = {name: value for name, value in missing.items() if name not in computed and not is_derived(name)}
     left_out = {name: value for name, value in left_out.items() if type(value) is not dict or not is_by_address(value)}
     if native and (left_out or any(id(attributes[name]) in given for name in native)):
         return pickler.pin(obj, OWNS_NATIVE)
@@ -126,7 +126,7 @@ def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
     is_constructed = constructors.is_constructed(cls, make) and bool(missing or (attributes and reduced[1][1:]))
     if rebuild.Context.has_older_nodes or not (is_constructed or (left_out and make not in (*_BARE, cls) and not is_notebook_class(cls))):
         return whole if left_out else reduced
-    derived, spare = set(filter(_is_derived, missing)), None
+    derived, spare = set(filter(is_derived, missing)), None
     if not (native or items or pairs or fill or (state is not None and defines(cls, "__setstate__") and not is_constructed)):
         spare = constructors.spare_of(pickler, cls, attributes, {*given, *map(id, left_out.values())}, derived)
     return constructors.reduce(pickler, obj, whole, spare, derived)
