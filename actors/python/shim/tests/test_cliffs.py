@@ -98,6 +98,11 @@ CASES = {
     ),
 }
 HEAVY = {
+    "a list after a look at its identity": (
+        "x = [[n] for n in range(9000)]; a = id(x); z = id(x), id(x[3])",
+        "x[3].append(1)",
+        "x[:5], a == id(x), z == (id(x), id(x[3]))",
+    ),
     "tasks of asyncio": (
         "import asyncio\nasync def f(n): return [1 / n]\nx = [asyncio.create_task(f(n), name=n) for n in range(3000)]\n"
         "results = await asyncio.gather(*x, return_exceptions=True)",

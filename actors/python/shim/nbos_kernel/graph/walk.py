@@ -298,10 +298,11 @@ class Walker:
     def _identities(self, value: Any) -> None:
         """A member shares the objects whose ``id`` it has. Only the pickler can replace a number, so it has no segments and no heap."""
         if self.follows_ids and (objects := IDENTITIES.below(value, self.namespace)):
+            for it in (it for it in objects.values() if type(it) in (tuple, frozenset)):
+                self.meet(it)
+            if IDENTITIES.is_only_numbers(value, objects, self.namespace):
+                self._walk_and_scan(list(objects.values()))
             self.found.identities, self.found.by_name = set(objects), True
-            for it in objects.values():
-                if type(it) is tuple or type(it) is frozenset:
-                    self.meet(it)
             self._walk(list(objects.values()))
 
     def _walk(self, stack: list[Any]) -> None:

@@ -74,6 +74,11 @@ class Identities:
         variables = [it for name, it in list(namespace.items()) if name[:1] != "_" and name not in ("In", "Out")]
         return found if _labels(variables).isdisjoint(found) else {}
 
+    def is_only_numbers(self, value: Any, objects: dict[int, Any], namespace: dict[str, Any]) -> bool:
+        """Whether it is like the output of ``id(a), id(b)``, and these objects have no such numbers. They may then lie in a heap."""
+        is_bare = type(value) is int or (type(value) is tuple and len(value) <= _EDGE and ATOMS.issuperset(map(type, value)))
+        return is_bare and not any(self.below(it, namespace) for it in objects.values())
+
     def objects(self, numbers: set[int], namespace: dict[str, Any]) -> dict[int, Any]:
         """An address may be free by now, so it is never read. The variables are searched for an object that has it."""
         wanted = numbers.difference(self._found, self._missed)
