@@ -117,6 +117,14 @@ def test_an_object_without_weak_references_is_found_again_after_a_cell_that_only
         assert session.run("model[0], model[-1].hexdigest()[:4]") == "(1, '0cc1')"
 
 
+def test_a_list_that_has_failed_its_check_hides_no_other_pin(tmp_path):
+    source = "class Lying:\n  def __init__(self): self.n = 1\n  def __setstate__(self, state): self.n = 2"
+    with moving(NBOS_CHECK="on") as session:
+        session.run(with_library(tmp_path, source), MAKING, "wrong = [lib.Lying(), bare[0]]")
+        session.move()
+        assert session.pinned() == ["client", "results", "wrong"]
+
+
 HOLDERS = [
     "[[n] for n in range(1500)]",
     "{n: [n] for n in range(1500)}",

@@ -37,8 +37,10 @@ def holders(session: Session, group: Group, pins: Iterable[Pin]) -> Holders:
     # No pin lies below the objects of a member without one. Its walker keeps their identities taken.
     clean, walkers = entries.difference(group.facts.arrays), []
     pinned_classes = {id(BOOK.class_of(it)) for it in wanted}
+    # The scanner gets its work in lists, so it cannot hand those back.
+    uses_scanner = scanner.IS_LOADED and (group.facts.has_pins_in_heap or bool(group.facts.cuts)) and id(list) not in pinned_classes
     for member in (*group.names, *own):
-        walker = _Walker(session, uses_scanner=scanner.IS_LOADED and (group.facts.has_pins_in_heap or bool(group.facts.cuts)))
+        walker = _Walker(session, uses_scanner=uses_scanner)
         walker.ends, walker.unopened = clean, () if group.facts.has_outside else entries
         value = classes[member] if is_class(member) else session.namespace[member]
         facts = walk_one(walker, member, value)
