@@ -54,7 +54,7 @@ pub(super) struct Layout {
     pub sort: Sort,
     /// The class is not the builtin one itself.
     pub is_derived: bool,
-    /// Code of the class computes its hash.
+    /// Code of the class computes its hash. That of a described object needs only the hashes of its arguments.
     pub has_own_hash: bool,
     has_attributes: bool,
     /// Pickle's opcodes would run code of the class, so the loader makes and fills the object.

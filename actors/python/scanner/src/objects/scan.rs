@@ -493,6 +493,9 @@ impl Scan {
             if rank >= RANKS {
                 return Err(Stop::Refused);
             }
+            if sort == Sort::Described && !layout.has_own_hash {
+                marks = 0;
+            }
             block.marks[place] = (block.marks[place] | marks) & NO_KEY | (rank + 1);
         }
         let signature = mix(signature, block.rank(place).into());
@@ -523,7 +526,11 @@ impl Item {
 }
 
 pub(super) fn first_mark(layout: Layout) -> u8 {
-    if layout.has_own_hash { NO_KEY | 1 } else { 1 }
+    if layout.has_own_hash && layout.is_derived {
+        NO_KEY | 1
+    } else {
+        1
+    }
 }
 
 pub(super) fn is_key(sort: Sort, at: usize) -> bool {

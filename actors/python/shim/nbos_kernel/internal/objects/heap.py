@@ -331,7 +331,7 @@ class Unsent(Heap):
 def _has_own_hash(outside: Any) -> bool:
     """Whether Python code computes the hash of this object, or of the nodes of this class."""
     if is_a(outside, type):
-        return layouts.to_copy(outside).has_own_hash
+        return (layout := layouts.to_copy(outside)).has_own_hash and layout.is_derived
     cls: Any = type(outside)
     return type(cls.__hash__) is FunctionType and not issubclass(cls, Enum)
 

@@ -155,12 +155,8 @@ def to_copy(cls: Any) -> Layout:
         return Layout(_SORTS.get(cls, Sort.VALUE))
     if _is_array(cls):
         return _ARRAY._replace(function=DESCRIBERS.get(cls))
-    if cls in DESCRIBERS:
-        return Layout(Sort.DESCRIBED, function=DESCRIBERS[cls])
-    if (kind := described(cls)) is not None and (describer := kind.describer(cls)) is not None:
-        return Layout(Sort.DESCRIBED, function=describer)
-    if _is_struct_sequence(cls):
-        return Layout(Sort.DESCRIBED, function=(b"", (struct_sequence, cls)))
+    if (describer := DESCRIBERS.get(cls) or _describer(cls)) is not None:
+        return Layout(Sort.DESCRIBED, has_own_hash=cls.__hash__ is not object.__hash__, function=describer)
     if cls in CONSTANTS:
         return Layout(Sort.CONSTANT, function=CONSTANTS[cls].size)
     if issubclass(cls, (set, frozenset)) and not sets.IS_KNOWN:
@@ -224,6 +220,12 @@ def _is_value_of_a_library(cls: Any) -> bool:
     if not kind.is_value or kind.reduce or kind.sharing is Sharing.PARTS or getattr(kind.digest, "__func__", None) is Named.digest:
         return False
     return _nearest(cls, "__hash__") not in (None, object.__hash__) and not is_notebook_class(cls)
+
+
+def _describer(cls: Any) -> Describer:
+    if (kind := described(cls)) is not None:
+        return kind.describer(cls)
+    return (b"", (struct_sequence, cls)) if _is_struct_sequence(cls) else None
 
 
 def _is_struct_sequence(cls: Any) -> bool:
