@@ -43,6 +43,12 @@ CASES = {
         "data.get(2)['a'].append(1); data.ROWS.append({})",
         "x[:3], x[7] is data.get(14), len(data.ROWS)",
     ),
+    "the instances of a class in its attribute": (
+        "class N:\n  all, by_n, unit = [], {}, 2\n  def __init__(s, n): s.n = [n]; N.all.append(s); N.by_n[n] = N.last = s\n"
+        "x = [N(n) for n in range(9000)][::2]",
+        "x[3].n.append(N.unit); N(-len(N.all)); del N.all[1]",
+        "N.by_n[6].n, N.last is N.all[-1], x[0] is N.all[0], len(N.all), [it for it in vars(N) if it[0] != '_']",
+    ),
     "thousands of outside objects that lead back": (
         "x = [[n] for n in range(40_000)]; x += map(KeyError, x[:1200])",
         "x[3].append(1)",
@@ -98,6 +104,17 @@ CASES = {
     ),
 }
 HEAVY = {
+    "the cache of a method": (
+        "import functools\nclass N:\n  @functools.cache\n  def f(s, n): return [n]\nx = N()\nfor i in range(9000): x.f(i)",
+        "x.f(3).append(1); x.f(-len(x.f(3)))",
+        "x.f(3), N.f.cache_info()",
+    ),
+    "a singleton in its metaclass": (
+        "class M(type):\n  made = {}\n  def __call__(c): return c.made.setdefault(c, super().__call__())\nclass N(metaclass=M): pass\n"
+        "x = N(); x.rows = [[n] for n in range(9000)]",
+        "N().rows[3].append(1)",
+        "x.rows[:5], N() is x",
+    ),
     "a list after a look at its identity": (
         "x = [[n] for n in range(9000)]; a = id(x); z = id(x), id(x[3])",
         "x[3].append(1)",
@@ -182,3 +199,8 @@ def test_a_pin_beside_the_items_of_a_large_cache_names_its_variable():
     with moving() as session:
         session.run(CACHE.format("None"), "import hashlib; x.sum = hashlib.md5()")
         assert session.pinned() == ["x"]
+
+
+def test_a_cached_recursion_is_no_deeper_after_a_move():
+    making = "import functools, traceback\n@functools.cache\ndef f(n): return f(n - 2) if n > 1 else len(traceback.extract_stack())\nf(-1);"
+    check_beside_plain([making, CRASH, "f(21) - f(0)"])

@@ -71,6 +71,13 @@ def test_a_number_does_not_keep_its_object_alive():
     check_beside_plain([made, MOVE, "ref = weakref.ref(a); del a; ref() is None", MOVE, "type(key)"])
 
 
+def test_a_number_brings_no_object_of_nbos_along():
+    with moving() as session:
+        number = session.run("key = id(get_ipython().kernel._state.costs); key")
+        session.move()
+        assert session.run("key") == number
+
+
 def test_the_number_of_a_pinned_object_is_not_pinned():
     with moving() as session:
         number = session.run("import socket; line = socket.socket(); key = id(line); key")

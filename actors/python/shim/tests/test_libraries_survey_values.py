@@ -188,3 +188,25 @@ memory = np.zeros(3); x = [pd.DataFrame({'s': ['a', 'b'], 'n': n}) for n in rang
 """
     asking = "print(x[0], x[-1][0])"
     check_beside_plain([made, "memory[0] = 4; x[-1][0].as_py()", CRASH, asking, "x[0]['s'].array[1] = 'c'", CRASH, asking])
+
+
+def test_errors_of_validation_and_the_classes_of_attrs_move():
+    made = """
+import attrs, pydantic
+class Row(pydantic.BaseModel): n: int
+@attrs.define
+class Failed(Exception): rows: list = attrs.Factory(list)
+try: Row(n='a')
+except ValueError as error: x = Failed([error])
+"""
+    asking = "print(repr(x), x.rows[0].errors(), x.rows[0].__traceback__.tb_lineno, repr(Failed()))"
+    check_beside_plain([made, CRASH, asking, MOVE, asking])
+
+
+def test_a_table_from_parquet_passes_its_check():
+    made = """
+import pyarrow as pa, pyarrow.parquet as pq
+pq.write_table(pa.table({'t': pa.array([1, 2], pa.timestamp('s')), 'x': [1.5, 2], 'l': [[1], []], 's': ['a', None]}), 'a.parquet')
+table = pq.read_table('a.parquet')
+"""
+    check_beside_plain([made, MOVE, "table"])

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 import pytest
 from beside import MOVE, check_beside_plain
 from moving import moving
@@ -38,3 +40,9 @@ def test_a_connection_of_another_thread_is_not_taken_for_closed():
             "import asyncio, sqlite3; db = await asyncio.to_thread(sqlite3.connect, '')", "shut = sqlite3.connect(''); shut.close()"
         )
         assert session.pinned() == ["db"]
+
+
+@pytest.mark.skipif(sys.version_info < (3, 12), reason="the option came with Python 3.12")
+def test_a_connection_goes_on_committing_by_itself():
+    made = "import sqlite3; db = sqlite3.connect('a.db', autocommit=True); db.execute('create table t(n)');"
+    check_beside_plain([made, MOVE, "db.execute('insert into t values (1)'); db.in_transaction"])

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.compat.numpy import error_state, error_variable
 from nbos_kernel.objects import rebuild
-from nbos_kernel.objects.kind import Kind
+from nbos_kernel.objects.kind import Call, Kind
 from nbos_kernel.settings.modules import TRACKED
 from nbos_kernel.stored import stored
 
@@ -39,7 +39,8 @@ class Variable(Kind):
         missing = contextvars.Token.MISSING
         default = _default(variable)
         arguments = (variable.name,) if default is missing else (variable.name, default)
-        return context_variable, arguments, variable.get(missing), None, None, set_variable
+        # pickle would take a value of None for no state.
+        return context_variable, arguments, Call(rebuild.value, variable.get(missing)), None, None, set_variable
 
 
 class Context(Kind):

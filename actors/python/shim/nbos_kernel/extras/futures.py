@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import ctypes
 from typing import TYPE_CHECKING, Any
 
+from nbos_kernel.internal.kinds import additions
 from nbos_kernel.internal.objects.layouts import Described
+from nbos_kernel.kinds.instances import real_attributes
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -19,14 +22,19 @@ class Future(Described):
         return None if future.done() else "it works only on the loop that runs it"
 
     def children(self, future: Any) -> tuple[Any, ...]:
-        return _outcome(future) if future.done() else ()
+        return (*_outcome(future), *_added(future).values()) if future.done() else ()
 
     def reduce(self, pickler: StatePickler, future: Any) -> Any:
-        return done, (type(future), _name(future)), _outcome(future), None, None, settle
+        return additions.with_these((done, (type(future), _name(future)), _outcome(future), None, None, settle), _added(future))
 
     def describe(self, future: Any) -> tuple[Any, ...]:
         has_result = type(future) in (asyncio.Future, asyncio.Task) and future.done() and _outcome(future)[0] == "result"
-        return (b"", (with_result, type(future), _name(future), future._result)) if has_result else ()
+        return (b"", (with_result, type(future), _name(future), future._result)) if has_result and not _added(future) else ()
+
+
+def _added(future: Any) -> dict[str, Any]:
+    """A future takes attributes, but shows no ``__dict__``."""
+    return dict(real_attributes(ctypes.py_object(future), None))
 
 
 def _name(future: Any) -> str | None:

@@ -36,7 +36,7 @@ from nbos_kernel.internal.objects.layouts import likely_sort
 from nbos_kernel.internal.objects.loading import Loaded
 from nbos_kernel.internal.settings import verdicts
 from nbos_kernel.internal.settings.opened import OPENED
-from nbos_kernel.kinds import generated
+from nbos_kernel.kinds import generated, memory
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import SHARED_BYTES
 from nbos_kernel.objects.codes import SOURCES, Unmarked
@@ -242,6 +242,7 @@ class Apply:
                 rebuild.Context.classes.pop(item[len(CLASS_PREFIX) :], None)
             elif not item.startswith("@"):
                 session.bindings.forget(item)
+                session.lost.pop(item, None)
                 session.lost.pop(_ORDER + item, None)
                 if history.OUTPUT_NAME.match(item):
                     session.history.drop_output(item)
@@ -357,6 +358,10 @@ class Apply:
         variables = {sys.intern(name) if type(value) is ModuleType else name: value for name, value in variables.items()}
         variables = {name: CodeType if value is Unmarked else value for name, value in variables.items()}
         pins = list(BOOK.loaded)
+        for name in group["names"]:
+            session.lost.pop(name, None)
+            if memory.is_used_library(variables.get(name)) and not history.OUTPUT_NAME.match(name):
+                session.lost[name] = f"NB0421: the C library in '{name}' was loaded again, and may lack the state that earlier calls left"
         for cls in map(rebuild.class_by_id, made):
             if issubclass(cls, Kind):
                 register(cls)  # a kind of the notebook was still empty when it was derived

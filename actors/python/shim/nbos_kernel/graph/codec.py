@@ -26,7 +26,7 @@ from nbos_kernel.graph.salvage import Salvager
 from nbos_kernel.graph.walk import Facts
 from nbos_kernel.internal.graph import destructors, overwrites
 from nbos_kernel.internal.graph.stale import passes
-from nbos_kernel.internal.kinds import dictionaries, parts
+from nbos_kernel.internal.kinds import class_data, dictionaries, parts
 from nbos_kernel.internal.objects import orders, positions, scanner
 from nbos_kernel.internal.objects.heap import Heap, Unsent
 from nbos_kernel.kinds import classes
@@ -155,7 +155,9 @@ class Codec:
         # All methods come first, then the rest of the classes, then what may hold instances of them.
         states.sort(key=lambda part: part.part[2] is not None)
         if context is not None and context.heap is not None and not isinstance(context.heap, Unsent):
-            states += context.heap.call, context.heap
+            last = () if class_data.runs_at_load(facts.classes.values()) else zip(made, states[len(made) :])
+            data = [ClassPart(it.name, part) for cls, it in last for part in class_data.set_aside(cls, it.part)]
+            states += context.heap.call, context.heap, *data
         sink, pickler = self.pickle(
             (states, variables, [classes.identity(cls) for cls in made]),
             facts,

@@ -28,7 +28,7 @@ from nbos_kernel.graph.groups import (
 )
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Facts, Walker, nans_of
-from nbos_kernel.internal.graph import appendix, flat, islands, pin_search, seals
+from nbos_kernel.internal.graph import appendix, flat, heap_dump, islands, pin_search, seals
 from nbos_kernel.internal.graph.stale import passes
 from nbos_kernel.internal.objects import scanner
 from nbos_kernel.internal.objects.heap import Scan, keep_left_out
@@ -455,7 +455,7 @@ class Look:
         try:
             sound = {m: stand_in(v, m, broken[m]) if m in broken and not is_class(m) else v for m, v in values.items()}
             dump = partial(session.codec.dump if scan else session.codec.dump_isolated, sound, group.facts, context)
-            payload = pin_search.dump(session, group, self._old, scan, context, partial(islands.dump, session, group, context, dump))
+            payload = heap_dump.dump(session, group, self._old, scan, context, partial(islands.dump, session, group, context, dump))
             if context.heap is not None:
                 group.units = context.heap.units
                 context.heap.check_use()

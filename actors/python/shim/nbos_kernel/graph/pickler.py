@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any
 import cloudpickle as cloudpickle_package
 
 import nbos_kernel.extras  # noqa: F401 - its files say what is known of their kinds
-from nbos_kernel.compat import cloudpickle
+from nbos_kernel.compat import c_types, cloudpickle
 from nbos_kernel.graph.walk import Facts, Walker
 from nbos_kernel.internal.graph import overwrites
 from nbos_kernel.internal.kinds import additions, dictionaries, interned, unhooked
@@ -121,7 +121,7 @@ class StatePickler(cloudpickle_package.Pickler):
         self.lenders: dict[int, Any] = {}
         self._singletons = singletons
         self._facts = facts
-        self._plain: set[type] = set()
+        self._plain: dict[type, Callable[[StatePickler, Any], Any]] = {}
         self._of_notebook: dict[type, bool] = {}
         self._shapes: dict[type, instances.Shape] = {}
         self._reducers: dict[type, Any] = {}
@@ -130,7 +130,7 @@ class StatePickler(cloudpickle_package.Pickler):
     def reducer_override(self, obj: Any) -> Any:
         cls: Any = type(obj)
         if cls in self._plain:
-            return self.ordinary(obj)
+            return self._plain[cls](self, obj)
         shape = self._shapes.get(cls)
         if shape is not None:
             return self._instance(obj, shape)
@@ -149,12 +149,12 @@ class StatePickler(cloudpickle_package.Pickler):
             return originals.original, ORIGINALS.names[id(obj)]
         if id(obj) in ORIGINALS.back and ORIGINALS.is_back(obj):
             return originals.original, ORIGINALS.back[id(obj)][1]
-        special = known(cls).reduce
+        special = (kind := known(cls)).reduce
         if special is not None and not (callable(obj) and exports.instance(obj)):
             try:
                 if dictionaries.can_be_set(cls) and instances.shares_attributes(obj):
                     self.lenders[id(obj)] = obj
-                return special(self, obj)
+                return additions.with_slots(obj, special(self, obj)) if kind.added_slots else special(self, obj)
             except (RecursionError, MemoryError):
                 raise
             except Exception as error:  # noqa: BLE001 - libraries and user code run in there
@@ -187,8 +187,14 @@ class StatePickler(cloudpickle_package.Pickler):
         if shape.raw:
             self._shapes[cls] = shape
             return self._instance(obj, shape)
-        self._plain.add(cls)  # none of the above can hold for another instance
-        return self.ordinary(obj)
+        # None of the above can hold for another instance.
+        self._plain[cls] = StatePickler._derived if additions.is_derived(cls) else StatePickler.ordinary
+        return self._plain[cls](self, obj)
+
+    def _derived(self, obj: Any) -> Any:
+        if additions.loses_class(type(obj), reduced := self.ordinary(obj)):
+            return self.pin(obj, "the pickle hook of its base class would give it another class")
+        return additions.with_slots(obj, additions.with_them(obj, reduced))
 
     def _is_notebook_class(self, cls: type) -> bool:
         if cls not in self._of_notebook:
@@ -336,8 +342,8 @@ class StatePickler(cloudpickle_package.Pickler):
             return super().reducer_override(cls)  # nothing else brings it: it is a part of what holds it
         if cls is CodeType:
             return rebuild.singleton, ("types", "CodeType")  # cloudpickle's name for it means code of an earlier release
-        if type(cls).__module__ == "_ctypes" and memory.is_derived(cls):
-            return memory.array_of, (cls._type_, cls._length_)  # type: ignore[attr-defined]
+        if (derived := c_types.recipe(cls)) is not None:
+            return derived
         found = self._elsewhere(cls)
         if found is not None:
             return found
@@ -464,7 +470,7 @@ class _OfPlaceholder(Kind):
         recipe = recipe_of(placeholder)
         if recipe is None:
             walker.found.stand_ins.append(placeholder)
-        elif walker.meet(placeholder):
+        else:
             walker.push(*recipe.parts())
 
     def reach(self, search: Search, placeholder: Any) -> None:

@@ -8,7 +8,6 @@ members of their own, or all instances of a class would form one group.
 
 from __future__ import annotations
 
-import abc
 import collections
 import gc
 import weakref
@@ -17,8 +16,8 @@ from collections.abc import Callable, Container
 from types import CodeType
 from typing import Any, TypeVar
 
-from nbos_kernel.compat import cloudpickle, stdlib
-from nbos_kernel.internal.kinds import parts
+from nbos_kernel.compat import cloudpickle
+from nbos_kernel.internal.kinds import class_data, parts, private_globals
 from nbos_kernel.internal.kinds.identities import IDENTITIES
 from nbos_kernel.internal.objects import folding, scanner
 from nbos_kernel.internal.objects.heap import Found, Scan, is_base
@@ -26,11 +25,9 @@ from nbos_kernel.internal.objects.layouts import Sort, described, likely_sort
 from nbos_kernel.internal.objects.loading import items_of_queue
 from nbos_kernel.objects.classify import (
     ATOMS,
-    CLASS_NOISE,
     SHARED_BYTES,
     is_notebook_class,
     nans,
-    own_dict_member,
     referents,
     speaks_at_its_end,
 )
@@ -285,8 +282,11 @@ class Walker:
     def notebook_class(self, member: str, cls: type) -> Facts:
         facts = self._start(member)
         self._identities(cls)
-        starts: list[Any] = [v for k, v in list(vars(cls).items()) if k not in CLASS_NOISE]
-        self._walk([*starts, own_dict_member(cls), *registered(cls), *cls.__bases__, type(cls)])
+        rest, data = class_data.below(cls)
+        private_globals.note(rest)
+        self._may_enter = False
+        self._walk(rest)
+        self._walk_and_scan(data)
         return facts
 
     def _start(self, member: str) -> Facts:
@@ -383,6 +383,8 @@ class Walker:
                     facts.has_sets |= issubclass(cls, (set, frozenset))
                 if has_destructor[cls]:
                     facts.mortals.append(OwnRef(obj) if cls.__weakrefoffset__ else id(obj))
+                if kind.added_slots:
+                    self._values(kind.in_added_slots(obj).values())
                 if kind.walk is not None:
                     kind.walk(self, obj)
                 elif kind.children is not None:
@@ -592,8 +594,3 @@ class Walker:
         """It needs this class, if that is the notebook's. Classes are members of their own."""
         if self._is_notebook_class(cls):
             self.found.classes[cloudpickle.get_or_create_tracker_id(cls)] = cls
-
-
-def registered(cls: type) -> list[Any]:
-    """The classes that an abstract class was told to take for derived from it."""
-    return stdlib.registered_with(cls) if isinstance(cls, abc.ABCMeta) else []

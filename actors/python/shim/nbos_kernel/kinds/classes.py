@@ -18,7 +18,8 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
-from nbos_kernel.compat import cloudpickle, stdlib
+from nbos_kernel.compat import c_types, cloudpickle, stdlib
+from nbos_kernel.internal.kinds.class_data import METHODS
 from nbos_kernel.internal.objects import folding
 from nbos_kernel.kinds import generated
 from nbos_kernel.objects import rebuild
@@ -37,11 +38,9 @@ _OWN = frozenset(
     "__dict__ __weakref__ __module__ __qualname__ __doc__ __slots__ _abc_impl __abstractmethods__ __static_attributes__ "
     "__firstlineno__ __type_params__".split()
 )
-# Attributes of these types are methods, to be in place before anything else.
 _BUILTIN = type(object.__new__)
 # What ctypes wants to know of a class when it is made.
 _LAYOUT = ("_pack_", "_anonymous_", "_fields_", "_flags_", "_restype_", "_argtypes_", "_type_", "_length_")
-_METHODS = (types.FunctionType, staticmethod, classmethod, property)
 
 Skeleton = tuple[str, Any, str, tuple[Any, ...], dict[str, Any]]
 
@@ -59,6 +58,8 @@ def skeleton(cls: Any) -> Skeleton:
     if "__orig_bases__" in vars(cls) and not isinstance(cls, enum.EnumMeta):
         extra["__orig_bases__"] = vars(cls)["__orig_bases__"]  # typing.Generic looks for it while the class is made
     if type(cls).__module__ == "_ctypes":
+        if c_types.leads_back(cls):
+            raise TypeError(f"the structure {cls.__name__} has pointers to its own kind")
         extra |= {name: vars(cls)[name] for name in _LAYOUT if name in vars(cls)}
     # ctypes does not show its metaclasses.
     metaclass = None if type(cls).__module__ == "_ctypes" else type(cls)
@@ -98,7 +99,7 @@ def state(cls: Any) -> list[tuple[Any, ...]]:
         known = attributes.get("_member_map_", {})
         # Combinations of flags are made again when they are asked for.
         attributes["_value2member_map_"] = {v: m for v, m in by_value.items() if getattr(m, "_name_", None) in known}
-    methods = {name: value for name, value in attributes.items() if isinstance(value, _METHODS)}
+    methods = {name: value for name, value in attributes.items() if isinstance(value, METHODS)}
     rest = {name: value for name, value in attributes.items() if name not in methods}
     if type(slots := vars(cls).get("__slots__")) in (tuple, list, dict, set, frozenset) and slots != _first_slots(cls):
         rest["__slots__"] = slots
@@ -178,6 +179,8 @@ def fill(cls: Any, attributes: dict[str, Any], whole: tuple[Any, ...] | None) ->
                 cls.__bases__ = bases
     for name, value in attributes.items():
         _set(cls, name, value)
+        if type(value) is property and type(value.fget) is types.FunctionType and value.fget.__qualname__.endswith(f".{name}"):
+            vars(property)["__set_name__"](value, cls, name)  # its errors show this name
     if whole is not None:
         _reorder(cls, [name for name in whole[1] if name in vars(cls) and name not in _OWN])
         if "__abstractmethods__" in attributes:
@@ -252,6 +255,8 @@ class Class(Kind):
     def walk(self, walker: Walker, cls: Any) -> None:
         """A class of the notebook travels by itself: all that have instances of it would be one group."""
         walker.has_class(cls)
+        if (derived := c_types.recipe(cls)) is not None:
+            walker.push(*derived[1])
         if not is_notebook_class(cls):
             walker.calls(vars(cls).get("__module__"), type.__getattribute__(cls, "__name__"))
 
@@ -301,7 +306,7 @@ class EnumMember(Kind):
             return combination, (cls, member._value_)
         if cls not in pickler.classes:
             return member_of, (cls, name)
-        base = cls._member_type_
+        base = next(it for it in cls._member_type_.__mro__ if not is_notebook_class(it))
         arguments = () if base is object else (_plain(member, base),)
         return own_member, (cls, name, base, arguments), dict(member.__dict__), None, None, set_member
 
@@ -310,7 +315,7 @@ def _plain(member: Any, base: Any) -> Any:
     """The member as an instance of the data type it is mixed with."""
     if base in (int, float, str, bytes, tuple, complex):
         return base.__getnewargs__(member)[0] if hasattr(base, "__getnewargs__") else member._value_
-    return member._value_
+    return base(member) if base in (list, dict, set) else member._value_
 
 
 @stored("classes.member_of")
@@ -326,10 +331,13 @@ def combination(cls: Any, value: Any) -> Any:
 @stored("classes.own_member")
 def own_member(cls: Any, name: str, base: Any, arguments: tuple[Any, ...]) -> Any:
     """A member that comes with its class: the one we have, else a new one."""
-    known = vars(cls).get("_member_map_", {}).get(name)
-    if known is not None:
-        return known
-    return base.__new__(cls, *arguments)
+    member = vars(cls).get("_member_map_", {}).get(name)
+    if member is None:
+        member = base.__new__(cls, *arguments)
+    if base in (list, dict, set):
+        base.clear(member)
+        base.__init__(member, *arguments)
+    return member
 
 
 @stored("classes.set_member")

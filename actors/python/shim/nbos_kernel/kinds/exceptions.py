@@ -1,12 +1,17 @@
-"""Exceptions with their causes, contexts and notes."""
+"""Exceptions with their causes, contexts and notes. Descriptors read and write their parts, because a derived class may hide any name."""
 
 from __future__ import annotations
 
 import builtins
+import functools
 from collections.abc import Iterable
+from contextlib import suppress
+from types import BuiltinFunctionType, GetSetDescriptorType, MemberDescriptorType
 from typing import TYPE_CHECKING, Any
 
-from nbos_kernel.kinds.instances import attributes_of
+from nbos_kernel.internal.objects.layouts import adds_fields
+from nbos_kernel.kinds.instances import attributes_of, slots_of
+from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.kind import Kind
 from nbos_kernel.stored import stored
 
@@ -15,59 +20,55 @@ if TYPE_CHECKING:
 
 # Since Python 3.11.
 _GROUP: Any = getattr(builtins, "BaseExceptionGroup", ())
+# A new cause also suppresses the context, so the order counts.
+_NAMES = {"args": "args", "cause": "__cause__", "context": "__context__", "suppress": "__suppress_context__", "traceback": "__traceback__"}
+_COMMON = {key: vars(BaseException)[name] for key, name in _NAMES.items()}
 
 
 class Error(Kind):
     types = (BaseException,)
 
-    def children(self, error: BaseException) -> Iterable[Any]:
+    def children(self, error: Any) -> Iterable[Any]:
         """Not the traceback: its frames hold the whole namespace."""
-        inner = error.exceptions if isinstance(error, _GROUP) else ()
-        return (error.args, error.__cause__, error.__context__, attributes_of(error), inner, *_fields(error).values())
+        parts = [_COMMON[key].__get__(error) for key in ("args", "cause", "context")]
+        return *parts, attributes_of(error), *_fields(error).values()
 
-    def reduce(self, pickler: StatePickler, error: BaseException) -> Any:
-        state = {
-            "args": error.args,
-            "cause": error.__cause__,
-            "context": error.__context__,
-            "suppress": error.__suppress_context__,
-            "dict": dict(attributes_of(error) or {}),
-            "fields": _fields(error),
-            "traceback": error.__traceback__,
-        }
-        return make, (type(error), *_new_arguments(error)), state, None, None, fill
+    def reduce(self, pickler: StatePickler, error: Any) -> Any:
+        cls: Any = type(error)
+        state = {key: it.__get__(error) for key, it in _COMMON.items()}
+        state |= {"dict": dict(attributes_of(error) or {}), "fields": _fields(error)}
+        if _has_hidden_state(cls):
+            reduced = pickler.ordinary_or_raise(error)
+            return *reduced[:2], state, None, None, fill
+        arguments = [state["fields"].pop(it) for it in ("message", "exceptions")] if is_a(error, _GROUP) else ()
+        return make, (cls, *arguments), state, None, None, fill
 
 
-def _new_arguments(error: BaseException) -> tuple[Any, ...]:
-    if isinstance(error, _GROUP):
-        return (error.message, error.exceptions)
-    return ()
+@functools.lru_cache(maxsize=1024)
+def _members(cls: Any) -> dict[str, Any]:
+    """The descriptors of all that the instances keep outside their dictionaries, and that not every exception has."""
+    found: dict[str, Any] = {}
+    for base in reversed(cls.__mro__):
+        sorts = (MemberDescriptorType, GetSetDescriptorType) if base.__module__ == "builtins" else (MemberDescriptorType,)
+        found |= {name: it for name, it in vars(base).items() if type(it) in sorts and name[:2] != "__" and base is not BaseException}
+    return found
 
 
-# What C classes keep outside `__dict__`, by class.
-_FIELDS: tuple[tuple[type[BaseException], tuple[str, ...]], ...] = (
-    (OSError, ("errno", "strerror", "filename", "filename2")),
-    (StopIteration, ("value",)),
-    (SystemExit, ("code",)),
-    (ImportError, ("msg", "name", "path")),
-    (NameError, ("name",)),
-    (AttributeError, ("name", "obj")),
-    (SyntaxError, ("msg", "filename", "lineno", "offset", "text", "end_lineno", "end_offset", "print_file_and_line")),
-    (UnicodeDecodeError, ("encoding", "object", "start", "end", "reason")),
-    (UnicodeEncodeError, ("encoding", "object", "start", "end", "reason")),
-    (UnicodeTranslateError, ("object", "start", "end", "reason")),
-)
-
-
-def _fields(error: BaseException) -> dict[str, Any]:
-    fields: dict[str, Any] = {}
-    for cls, names in _FIELDS:
-        if isinstance(error, cls):
-            for name in names:
-                value = getattr(error, name, None)
-                if value is not None:
-                    fields[name] = value
+def _fields(error: Any) -> dict[str, Any]:
+    """Compiled code shows an empty field as None, but treats a stored None in another way."""
+    cls: Any = type(error)
+    fields = {}
+    for name, member in _members(cls).items():
+        with suppress(AttributeError):
+            if (value := member.__get__(error)) is not None or name in slots_of(error):
+                fields[name] = value
     return fields
+
+
+@functools.lru_cache(maxsize=1024)
+def _has_hidden_state(cls: Any) -> bool:
+    """Whether a library's compiled code keeps something in the instances, which only their pickle hook can tell."""
+    return all(adds_fields(cls, base) for base in cls.__mro__ if base is getattr(builtins, base.__name__, object))
 
 
 # What payloads call.
@@ -76,21 +77,20 @@ def _fields(error: BaseException) -> dict[str, Any]:
 @stored("exceptions.make")
 def make(cls: type[BaseException], *arguments: Any) -> BaseException:
     """An exception without its constructor, which may take other arguments than ``args``."""
-    maker = next(c.__new__ for c in cls.__mro__ if "__new__" in vars(c) and isinstance(c.__new__, type(object.__new__)))
-    made: BaseException = maker(cls, *arguments)
+    base: Any = cls
+    while type(vars(base).get("__new__")) is not BuiltinFunctionType:
+        base = base.__base__  # the order of methods may lead to a base with another layout
+    made: BaseException = base.__new__(cls, *arguments)
     return made
 
 
 @stored("exceptions.fill")
 def fill(error: BaseException, state: dict[str, Any]) -> None:
-    error.__cause__, error.__context__ = state["cause"], state["context"]
-    error.__suppress_context__ = state["suppress"]
-    error.args = state["args"]
-    error.__traceback__ = state["traceback"]
+    cls: Any = type(error)
+    for key, member in _COMMON.items():
+        member.__set__(error, state[key])
     for name, value in state["fields"].items():
-        try:
-            setattr(error, name, value)
-        except (AttributeError, TypeError):
-            pass  # a property of the notebook's class, without a setter
+        with suppress(KeyError, AttributeError, TypeError):  # this Python lacks the field, or it is read-only
+            _members(cls)[name].__set__(error, value)
     if (own := attributes_of(error)) is not None:
         own.update(state["dict"])

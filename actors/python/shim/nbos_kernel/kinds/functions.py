@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.compat import cloudpickle
-from nbos_kernel.internal.kinds import hints
+from nbos_kernel.internal.kinds import hints, private_globals
 from nbos_kernel.internal.objects import exports
 from nbos_kernel.internal.objects.layouts import DESCRIBERS
 from nbos_kernel.kinds import instances
@@ -47,6 +47,7 @@ class Function(Kind):
         return Sharing.PARTS
 
     def walk(self, walker: Walker, func: Any) -> None:
+        used = None if func.__globals__ is walker.namespace else private_globals.of(func)
         names = func.__globals__
         if names is walker.namespace:
             code_names(func.__code__, walker.found.reads)
@@ -63,7 +64,10 @@ class Function(Kind):
             walker.uses(home)
             if home is None:
                 walker.calls(names.get("__name__"), "")
-            if module_of(names) is None or home is None and is_loose(names):
+            if used is not None:
+                walker.meet(names)
+                walker.elements(list(used.values()))
+            elif module_of(names) is None or home is None and is_loose(names):
                 walker.push(names)
         walker.push(func.__defaults__, func.__kwdefaults__, func.__dict__, *hints.below(func))
 
@@ -97,7 +101,9 @@ class Function(Kind):
             made = (modules.function, (tracked, str(func.__globals__.get("__name__")), func.__code__, func.__name__, cells))
         elif outside:
             module = module_of(func.__globals__)
-            home = func.__globals__ if module is None else module
+            if (used := private_globals.of(func)) is not None:
+                used = pickler.made.setdefault((private_globals, id(func.__globals__)), used)
+            home = module or used or func.__globals__
             made = (rebuild.function, (func.__code__, func.__name__, cells, home))
         return *made, state, None, None, rebuild.set_function
 
@@ -451,7 +457,7 @@ class _Missed(Exception):
 def lru_cache(parameters: dict[str, Any], func: Any, used: bool) -> Any:
     if not used:
         return functools.lru_cache(**parameters)(func)
-    wrapper = functools.lru_cache(**parameters)(Replayed(func))
+    wrapper = functools.lru_cache(**parameters)(functools.partial(Replayed(func)))
     wrapper.__wrapped__ = func
     return wrapper
 
@@ -465,7 +471,8 @@ def set_lru_cache(wrapper: Any, state: tuple[dict[str, Any], list[Any], int, int
 
 
 def _replay(wrapper: Any, entries: list[Any], hits: int, misses: int) -> None:
-    replayed = next(it for it in gc.get_referents(wrapper) if type(it) is Replayed)
+    between: Any = next(it for it in gc.get_referents(wrapper) if type(it) is functools.partial and type(it.func) is Replayed)
+    replayed = between.func
     for _ in range(min(misses - len(entries), _MOST_REPEATS)):
         replayed.results.append(Replayed)
         try:
@@ -479,7 +486,8 @@ def _replay(wrapper: Any, entries: list[Any], hits: int, misses: int) -> None:
         args, kwargs, _ = entries[-1]
         for _ in range(min(hits, _MOST_REPEATS)):
             wrapper(*args, **kwargs)
-    replayed.results.clear()
+    # A frame of Python between the cache and its function would slow each miss, and make a recursion twice as deep.
+    between.__setstate__((replayed.function, (), None, None))
 
 
 @stored("functions.compared")

@@ -30,7 +30,7 @@ _IMMUTABLE: dict[type, Callable[[Any], Any]] = {
     int: int.__int__,
     float: float.__float__,
     str: str.__str__,
-    complex: lambda it: complex.__add__(it, 0j),
+    complex: lambda it: complex(*vars(complex)["__getnewargs__"](it)),
     bytes: lambda it: bytes.__getitem__(it, slice(None)),
     tuple: lambda it: tuple.__getitem__(it, slice(None)),
     frozenset: lambda it: frozenset(frozenset.__iter__(it)),
@@ -259,8 +259,8 @@ def _fill(obj: Any, content: Any) -> None:
         for key, value in content:
             collections.OrderedDict.__setitem__(obj, key, value)
     elif isinstance(obj, collections.defaultdict):
-        obj.default_factory, items = content
-        dict.update(obj, items)
+        vars(collections.defaultdict)["default_factory"].__set__(obj, content[0])
+        dict.update(obj, content[1])
     elif isinstance(obj, dict):
         dict.update(obj, content)
     elif isinstance(obj, list):

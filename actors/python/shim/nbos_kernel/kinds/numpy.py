@@ -24,7 +24,7 @@ from nbos_kernel.kinds import numpy_memory as arrays
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import is_notebook_class
 from nbos_kernel.objects.digests import Memory, Shown, attributes, hash_of
-from nbos_kernel.objects.kind import Child, Found, Kind, Sharing, Type, full_name
+from nbos_kernel.objects.kind import Call, Child, Found, Kind, Sharing, Type, full_name
 from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.project.disks import DISKS
 
@@ -73,13 +73,14 @@ class Array(Kind):
             return _part_of_strings(pickler, array, root)
         if root is not array and (pickler.arrays_below(root) > 1 or lender is not None or not _cut(array, root)):
             under = _under(pickler, array, root)
-            offset = arrays.address(array) - arrays.address(under)
-            made = (under, arrays.class_of(array), offset, array.shape, array.strides, array.dtype, bool(array.flags.writeable))
-            return arrays.view, made, arrays.state_of(array), None, None, arrays.set_state
+            return _view(array, under, arrays.address(under))
         if root is array and lender is not None:
             borrowed = _borrowed(pickler, array, lender)
             if borrowed is not None:
                 return borrowed
+        if root is array and not (array.dtype.hasobject or arrays.is_dense(array)):  # its views rely on its gaps
+            span = arrays.span(array)
+            return _view(array, Call(arrays.own, pickle.PickleBuffer(span), None, span.dtype, span.shape, "C", True), arrays.address(span))
         layout = (arrays.class_of(array), array.dtype, array.shape, arrays.order_of(array), bool(array.flags.writeable))
         if array.dtype.hasobject:
             elements = pickler.elements(array) or arrays.elements_in_order(array)
@@ -331,6 +332,11 @@ def _items_of(array: Any) -> Any:
     if array.dtype.names:
         return b"".join(bytes(_items_of(numpy.asarray(array[name]))) for name in array.dtype.names)
     return numpy.ascontiguousarray(array).view("u1").reshape(-1).data
+
+
+def _view(array: Any, under: Any, start: int) -> Any:
+    layout = arrays.class_of(array), arrays.address(array) - start, array.shape, array.strides, array.dtype, bool(array.flags.writeable)
+    return arrays.view, (under, *layout), arrays.state_of(array), None, None, arrays.set_state
 
 
 def _under(pickler: StatePickler, array: Any, root: Any) -> Any:

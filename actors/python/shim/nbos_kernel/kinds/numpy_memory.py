@@ -36,7 +36,12 @@ def root_of(array: Any) -> tuple[Any, Any]:
             base = base.base
         else:
             break
-    return root, base
+    return root, None if type(base) is bytes and owns(root) else base
+
+
+def owns(array: Any) -> bool:
+    """An array from a pickle or from ``loadmat`` has a private `bytes` as its base, and writes into it."""
+    return bool(array.flags.owndata or (type(array.base) is bytes and array.flags.writeable))
 
 
 def address(array: Any) -> int:
@@ -46,7 +51,10 @@ def address(array: Any) -> int:
 
 
 def elements_of(array: Any) -> list[Any]:
-    """The objects in an array of objects. Rows of a structured array are made for this."""
+    """The objects in an array of objects. A row of records would have new views of the array, and so lead to it without an end."""
+    if array.dtype.names:
+        fields = (numpy.asarray(array)[name] for name in array.dtype.names if array.dtype[name].hasobject)
+        return [it for field in fields for it in elements_of(field)]
     elements: list[Any] = array.ravel("K").tolist()
     return elements
 
@@ -89,11 +97,31 @@ def in_memory_order(plain: Any) -> Any:
     return plain.transpose(axes)
 
 
+def is_dense(array: Any) -> bool:
+    """Whether its elements fill their memory once and forwards, in any order of axes."""
+    return bool(array.flags.forc or in_memory_order(numpy.asarray(array)).flags.c_contiguous)
+
+
+def span(array: Any) -> Any:
+    """The bytes of its memory, from the lowest element to the highest one."""
+    forwards = numpy.asarray(array)[tuple(slice(None, None, -1 if it < 0 else 1) for it in array.strides)]
+    last = sum((length - 1) * stride for length, stride in zip(forwards.shape, forwards.strides))
+    first = forwards[(slice(1),) * array.ndim].reshape(1).view("u1")
+    return numpy.lib.stride_tricks.as_strided(first, (last + array.itemsize,), (1,))
+
+
 def elements_in_order(array: Any, part: slice = slice(None)) -> list[Any]:
     plain = array.view(numpy.ndarray)
     flat = in_memory_order(plain).reshape(-1)[part]
-    elements: list[Any] = flat.tolist() if plain.dtype.names is None else [item.item() for item in flat]
+    elements: list[Any] = flat.tolist() if plain.dtype.names is None else [_apart(it, flat.dtype) for it in flat.tolist()]
     return elements
+
+
+def _apart(value: Any, dtype: Any) -> Any:
+    """A record or one of its fields, with copies in place of the views of its array."""
+    if dtype.names:
+        return tuple(_apart(it, dtype[at]) for at, it in enumerate(value))
+    return value.copy() if dtype.shape else value
 
 
 def is_cut(walker: Walker, root: Any) -> bool:
@@ -133,12 +161,15 @@ def _adopt(data: Any, dtype: Any, shape: tuple[int, ...]) -> Any:
 @stored("arrays.own_objects")
 def own_objects(cls: Any, dtype: Any, shape: tuple[int, ...], order: Any, writeable: bool) -> Any:
     """An array of objects; they are set once they exist, for one of them may hold the array."""
-    return _empty(cls, dtype, shape, order)
+    made = _empty(cls, dtype, shape, order)
+    made.flags.writeable = writeable
+    return made
 
 
 @stored("arrays.set_objects")
 def set_objects(array: Any, state: tuple[list[Any], Any]) -> None:
     elements, attributes = state
+    writeable, array.flags.writeable = array.flags.writeable, True
     flat = in_memory_order(array.view(numpy.ndarray)).reshape(-1)
     if flat.dtype == object:
         flat[:] = numpy.fromiter(elements, object, len(elements))
@@ -146,14 +177,15 @@ def set_objects(array: Any, state: tuple[list[Any], Any]) -> None:
     else:
         for index, element in enumerate(elements):
             flat[index] = element
+    array.flags.writeable = writeable
     set_state(array, attributes)
 
 
 def _empty(cls: Any, dtype: Any, shape: tuple[int, ...], order: Any) -> Any:
-    if cls is not None:
-        return numpy.ndarray.__new__(cls, shape, dtype, order=order if order == "F" else "C")
     if isinstance(order, str):
-        return numpy.empty(shape, dtype, order)
+        return numpy.empty(shape, dtype, order) if cls is None else numpy.ndarray.__new__(cls, shape, dtype, order=order)
+    if cls is not None:
+        return numpy.ndarray.__new__(cls, shape, dtype, strides=_empty(None, dtype, shape, order).strides)
     # Memory of the same order of axes; the size of the strides is that of a copy without gaps.
     axes = sorted(range(len(shape)), key=lambda axis: (-abs(order[axis]), axis))
     inner = numpy.empty([shape[axis] for axis in axes], "u1")
@@ -181,6 +213,9 @@ def view(root: Any, cls: Any, offset: int, shape: Any, strides: Any, dtype: Any,
         root.flags.writeable = True
     if root.flags.forc and not root.dtype.hasobject:
         memory = root
+    elif not (root.dtype.hasobject or is_dense(root)):
+        memory = span(root)
+        offset += address(root) - address(memory)
     else:  # without gaps, so these are views; numpy then names the root itself as the base of what lies in them
         memory = in_memory_order(root.view(numpy.ndarray)).reshape(-1)
         if not root.dtype.hasobject and root.size and root.dtype.itemsize:
@@ -240,6 +275,8 @@ def borrow(lender: Any, cls: Any, offset: int, shape: Any, strides: Any, dtype: 
     """An array in the memory of a bytearray, a tensor… `held`: which may not be moved while the array is there."""
     if type(lender).__module__.partition(".")[0] == "torch":
         return _over(tensor_bytes(lender), cls, offset, shape, strides, dtype, writeable)
+    if type(lender) is bytes and writeable:  # only older state has this
+        lender = bytearray(lender)
     made = _over(lender, cls, offset, shape, strides, dtype, writeable)
     if not held or not made.size or not dtype.itemsize:
         return made

@@ -28,8 +28,8 @@ def describe(array: Any) -> tuple[Any, ...]:
     layout = array.dtype, array.flags.writeable, *array.shape, *array.strides
     if array.flags.owndata and array.dtype.hasobject:
         return (b"", (of_objects, *array.tolist())) if array.flags.carray and array.ndim == 1 and array.size < MANY else ()
-    if array.flags.owndata:
-        is_dense = array.base is None and arrays.in_memory_order(array).flags.c_contiguous
+    if arrays.owns(array):
+        is_dense = lender in (type(None), bytes) and arrays.is_dense(array)
         return ((own, *layout), 0, arrays.address(array), array.nbytes, *witnesses(array)) if is_dense else ()
     if lender is bytes or (lender is numpy.ndarray and _keeps_its_layout(array.base, array)):
         start = arrays.address(array.base if lender is numpy.ndarray else numpy.frombuffer(array.base, "u1"))

@@ -6,13 +6,15 @@ from collections.abc import Callable
 from typing import Any
 
 from nbos_kernel.objects import rebuild
-from nbos_kernel.objects.digests import Shown
-from nbos_kernel.objects.kind import Call, Kind, Sharing, full_name
+from nbos_kernel.objects.digests import Shown, hash_of
+from nbos_kernel.objects.kind import Call, Found, Kind, Sharing, full_name
 
 # A smaller buffer costs less than a reference to it (bytes).
 _WORTH_SHARING = 256
 # Many slices may have one large buffer, which a seal must read only once (bytes).
 _SMALL = 16 << 10
+# The audit compares so many values at each end of an array.
+_COMPARED = 5000
 
 
 class DataType(Shown):
@@ -35,6 +37,15 @@ class Column(Kind):
         if full_name(type(kind := column.type)) not in DataType.types or column.get_total_buffer_size() > _SMALL:
             return None
         return str(kind), [(it.offset, len(it), [part is None or part.to_pybytes() for part in it.buffers()]) for it in column.chunks]
+
+
+class Values(Kind):
+    types = ("pyarrow.lib.Array",)
+
+    def digest(self, values: Any) -> Found:
+        """Equal arrays differ in their memory. One from Parquet has a bitmap of nulls even without any, and its copy has none."""
+        shown = values.to_string(window=_COMPARED).encode()
+        return f"{values.type} {len(values)} {values.null_count} {hash_of(shown)}", []
 
 
 class Buffer(Kind):

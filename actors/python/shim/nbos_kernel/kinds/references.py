@@ -93,6 +93,8 @@ class Mapping(Kind):
     exact = True
 
     def children(self, mapping: Any) -> Iterable[Any]:
+        if type(mapping) not in self.types:
+            return gc.get_referents(mapping)  # it travels by its attributes, and may have pins there
         return [part for item in list(mapping.items()) for part in item] + list(additions.of(mapping).values())
 
     def reduce(self, pickler: StatePickler, mapping: Any) -> Any:

@@ -85,6 +85,8 @@ class Connection(Named):
         if not path or Named.distrusts:
             [(settings["last row"],)] = _plain(connection, "SELECT last_insert_rowid()")
         state = {name: getattr(connection, name) for name in ("isolation_level", "row_factory", "text_factory")}
+        if getattr(connection, "autocommit", None) is True:  # with False, a transaction is always open
+            state["autocommit"] = True
         return open_again, (pickler.name, path, content, settings), state, None, None, set_options
 
 

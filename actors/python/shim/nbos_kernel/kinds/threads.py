@@ -13,6 +13,7 @@ import threading
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
+from nbos_kernel.internal.kinds import additions
 from nbos_kernel.internal.objects.layouts import Described
 from nbos_kernel.kinds.instances import instance
 from nbos_kernel.kinds.unpicklable import WORKS_HERE, Apart
@@ -211,12 +212,11 @@ class SimpleQueue(Kind):
         items = []
         while True:
             try:
-                items.append(waiting.get_nowait())
+                items.append(queue.SimpleQueue.get_nowait(waiting))
             except queue.Empty:
                 break
-        for item in items:
-            waiting.put(item)
-        return simple_queue, (), items, None, None, put_all
+        put_all(waiting, items)
+        return additions.with_them(waiting, (instance, (type(waiting), queue.SimpleQueue), items, None, None, put_all))
 
 
 def _is_awaited_from(future: Any) -> bool:
@@ -294,4 +294,4 @@ def simple_queue() -> Any:
 @stored("threads.put_all")
 def put_all(waiting: Any, items: list[Any]) -> None:
     for item in items:
-        waiting.put(item)
+        queue.SimpleQueue.put(waiting, item)

@@ -244,7 +244,7 @@ class Node(Named):
 
 
 class Generator(Kind):
-    types = ("torch.Generator", "torch._C.Generator")
+    types, exact = ("torch.Generator", "torch._C.Generator"), True
 
     def reduce(self, pickler: StatePickler, generator: Any) -> Any:
         if generator.device.type != "cuda":
@@ -338,9 +338,9 @@ def _shared_array(storage: Any) -> Any:
     # Each count has the argument of the question, and the references of the storage and the box, or that of the view.
     is_shared = sys.getrefcount(box[0]) > 3 or (box[0].base is not None and sys.getrefcount(box[0].base) > 2)
     root, lender = arrays.root_of(box[0])
-    if type(lender) is torch.Tensor and root.flags.forc and root.flags.writeable:
+    if type(lender) is torch.Tensor and (root.flags.forc or not rebuild.Context.has_older_nodes) and root.flags.writeable:
         return root
-    return root if is_shared and lender is None and root.flags.owndata else None
+    return root if is_shared and (type(lender) is bytearray or (lender is None and arrays.owns(root))) else None
 
 
 def _below(tensor: Any, passed: set[Any]) -> list[Any]:

@@ -9,10 +9,11 @@ from __future__ import annotations
 import dis
 import sys
 import types
-from collections.abc import Iterable
+from collections.abc import Generator, Iterable
 from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.objects import rebuild
+from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.kind import Kind
 from nbos_kernel.stored import stored
 
@@ -20,6 +21,8 @@ if TYPE_CHECKING:
     from nbos_kernel.graph.pickler import StatePickler
 
 _DEEPEST = 200  # a recursion error has a thousand frames of no interest; these are the outermost
+# These generators of `_caller` are not in use.
+_CALLERS: list[Generator[types.TracebackType | None, Any, None]] = []
 
 
 class Traceback(Kind):
@@ -30,11 +33,15 @@ class Traceback(Kind):
         return ()
 
     def reduce(self, pickler: StatePickler, traceback: Any) -> Any:
+        """A loop may collect thousands of errors from the same few places."""
         steps: list[Any] = []
         step: Any = traceback
         while step is not None and len(steps) < _DEEPEST:
             code = step.tb_frame.f_code
-            steps.append((_stub(code, step.tb_lasti), str(step.tb_frame.f_globals.get("__name__")), step.tb_lasti, step.tb_lineno))
+            place = str(step.tb_frame.f_globals.get("__name__")), step.tb_lasti, step.tb_lineno
+            if (key := (_stub, id(code), place)) not in pickler.made:
+                pickler.made[key] = (_stub(code, step.tb_lasti), *place), code
+            steps.append(pickler.made[key][0])
             step = step.tb_next
         return raised_again, (steps,)
 
@@ -70,15 +77,32 @@ def _stub(code: types.CodeType, at: int) -> types.CodeType:
 @stored("tracebacks.raised_again")
 def raised_again(steps: list[tuple[types.CodeType, str, int, int]]) -> types.TracebackType | None:
     made: types.TracebackType | None = None
-    for code, module, at, line in reversed(steps):
-        home = sys.modules.get(module)
-        names = rebuild.Context.namespace if module == "__main__" or home is None else vars(home)
-        if line and all(it[2] == code.co_firstlineno for it in code.co_lines()):
-            code = code.replace(co_firstlineno=max(line, 1))  # code loses its lines on the way to or from Python 3.10
-        try:
-            eval(_stub(code, at), names)  # it only raises; another version of Python may have made it
-        except RuntimeError as error:
-            found = error.__traceback__
-            if found is not None and found.tb_next is not None:
-                made = types.TracebackType(made, found.tb_next.tb_frame, at, line)
+    for step in reversed(steps):
+        if (key := (_frame, id(step))) not in FILLING.made:
+            FILLING.made[key] = _frame(*step), step
+        if (frame := FILLING.made[key][0]) is not None:
+            made = types.TracebackType(made, frame, *step[2:])
     return made
+
+
+def _frame(code: types.CodeType, module: str, at: int, line: int) -> types.FrameType | None:
+    home = sys.modules.get(module)
+    names = rebuild.Context.namespace if module == "__main__" or home is None else vars(home)
+    if line and all(it[2] == code.co_firstlineno for it in code.co_lines()):
+        code = code.replace(co_firstlineno=max(line, 1))  # code loses its lines on the way to or from Python 3.10
+    caller = _CALLERS.pop() if _CALLERS else _caller()
+    next(caller)
+    found = caller.send((_stub(code, at), names))  # another version of Python may have made the code
+    _CALLERS.append(caller)
+    return None if found is None or found.tb_next is None else found.tb_next.tb_frame
+
+
+def _caller() -> Generator[types.TracebackType | None, Any, None]:
+    """A frame keeps its callers, and with them all that was loaded. That chain ends at a generator as long as it is suspended."""
+    found = []
+    while True:
+        try:
+            eval(*(yield None))  # it only raises
+        except RuntimeError as error:
+            found.append(error.__traceback__)
+        yield found.pop()

@@ -13,7 +13,7 @@ import types
 import zoneinfo
 from typing import Any
 
-from nbos_kernel.compat import cloudpickle
+from nbos_kernel.compat import c_types, cloudpickle
 from nbos_kernel.internal.objects import exports
 from nbos_kernel.objects.originals import ORIGINALS
 
@@ -123,9 +123,8 @@ def is_notebook_class(cls: type) -> bool:
     if not cls.__flags__ & _HEAP_TYPE or id(cls) in STANDS_FOR or cls in cloudpickle.BUILTIN_TYPE_NAMES or id(cls) in ORIGINALS.names:
         return False
     home = _home(cls.__module__) if isinstance(cls.__module__, str) else None
-    if type(cls).__module__ == "_ctypes" and cls.__bases__[0].__module__ == "_ctypes":
-        if hasattr(cls, "_length_") and "_Array_" in cls.__name__:
-            return False
+    if c_types.recipe(cls) is not None:
+        return False
     if cls.__module__ == "torch.nn.utils.parametrize":
         return False  # made for one module each; the module is made again with it
     loader = getattr(getattr(home, "__spec__", None), "loader", None)

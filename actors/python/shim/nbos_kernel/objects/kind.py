@@ -24,9 +24,12 @@ from __future__ import annotations
 import enum
 import functools
 from collections.abc import Callable, Iterable
+from contextlib import suppress
+from types import MemberDescriptorType
 from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.internal.objects.plugins import PLUGINS
+from nbos_kernel.objects.classify import is_notebook_class
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -153,7 +156,7 @@ class _Guard(Kind):
 class Known:
     """The answers for the instances of one class. None: nothing special is known."""
 
-    __slots__ = ("children", "digest", "forms_islands", "is_value", "reach", "reduce", "sharing", "state", "stays", "walk")
+    __slots__ = ("added_slots", "children", "digest", "forms_islands", "is_value", "reach", "reduce", "sharing", "state", "stays", "walk")
 
     def __init__(self, cls: type) -> None:
         for base in cls.__mro__:
@@ -169,11 +172,27 @@ class Known:
         if travel is not None:
             self.reduce = travel._travel if _answers(travel, "stays") else travel.reduce
         self.reach: Callable[[Search, Any], None] | None = None if reach is None else reach.reach
-        self.state = None if state is None else state.state
+        # The slots that the notebook has added to a class of others, which neither a kind nor a library's hook knows.
+        self.added_slots = _added_slots(cls)
+        self.state = None if state is None or self.added_slots else state.state
         if digest is not None and digest.of_libraries and cls.__module__ == "__main__":
             digest = None
         self.digest: Callable[[Any], Found] | None = None if digest is None else digest.digest
         self.is_value = digest is not None and digest.is_value
+
+    def in_added_slots(self, x: Any) -> dict[str, Any]:
+        found = {}
+        for slot in self.added_slots:
+            with suppress(AttributeError):
+                found[slot.__name__] = slot.__get__(x)
+        return found
+
+
+def _added_slots(cls: type) -> list[Any]:
+    own = [base for base in cls.__mro__ if "__slots__" in vars(base) and is_notebook_class(base)]
+    if not own or all(map(is_notebook_class, cls.__mro__[:-1])):
+        return []
+    return [it for base in own for it in vars(base).values() if type(it) is MemberDescriptorType and it.__objclass__ is base]
 
 
 @functools.lru_cache(maxsize=4096)

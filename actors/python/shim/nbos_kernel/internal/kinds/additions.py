@@ -1,4 +1,4 @@
-"""Attributes that the user has added to an object of a known library, whose pickle hook passes only the library's own."""
+"""Attributes that the user has added to an object of a known library, or to a class derived from one. Its pickle hook leaves them out."""
 
 from __future__ import annotations
 
@@ -12,18 +12,20 @@ from nbos_kernel.kinds import instances, pickle_hooks
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.bytecode import code_stores
 from nbos_kernel.objects.classify import defines, is_a, is_notebook_class
+from nbos_kernel.objects.kind import known
 from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.settings import holders, statements
+from nbos_kernel.settings.modules import is_made_here
 
 # Code with one of these names can set an attribute, or leave it out of a pickle, by a text.
 _BY_TEXT = frozenset({"setattr", "__setattr__", "__dict__", "vars", "__getstate__"})
 
 
 def of(obj: Any, but: Container[str] = ()) -> dict[str, Any]:
-    """The public attributes that no code of its class sets."""
+    """The attributes that no code of the library's class sets. Private ones count only in a derived class."""
     cls: Any = type(obj)
-    public = [it for it in (instances.attributes_of(obj) or {}).items() if type(it[0]) is str and it[0][:1] != "_"]
-    return {name: value for name, value in public if name not in but and name not in _names(cls)}
+    own = [it for it in (instances.attributes_of(obj) or {}).items() if type(it[0]) is str and (it[0][:1] != "_" or is_made_here(cls))]
+    return {name: value for name, value in own if name not in but and name not in _names(cls)}
 
 
 def with_them(obj: Any, reduced: Any) -> Any:
@@ -32,12 +34,41 @@ def with_them(obj: Any, reduced: Any) -> Any:
         return reduced
     if len(reduced) > 2 and type(reduced[2]) is dict and own.keys() <= reduced[2].keys():
         return reduced
-    make, arguments, state, items, pairs, fill = (*reduced, None, None, None, None)[:6]
+    make, arguments, state = (*reduced, None)[:3]
     given = [it for it in (state if type(state) is tuple else (state,)) if type(it) is dict]
     added = of(obj, set[str]().union(*given))
-    if not added or (state is None and _only_finds(obj, make, arguments)):
-        return reduced
-    return make, arguments, (fill, state, added), items, pairs, pickle_hooks.set_whole
+    return reduced if not added or (state is None and _only_finds(obj, make, arguments)) else with_these(reduced, added)
+
+
+def with_slots(obj: Any, reduced: Any) -> Any:
+    """The reduce value, with the slots that a derived class has added."""
+    cls: Any = type(obj)
+    is_copied = type(reduced) is tuple and reduced[0] is not rebuild.pinned and not _has_own_hooks(cls)
+    return with_these(reduced, known(cls).in_added_slots(obj)) if is_copied else reduced
+
+
+def with_these(reduced: tuple[Any, ...], added: dict[str, Any]) -> Any:
+    make, arguments, state, items, pairs, fill = (*reduced, None, None, None, None)[:6]
+    return (make, arguments, (fill, state, added), items, pairs, pickle_hooks.set_whole) if added else reduced
+
+
+def is_derived(cls: Any) -> bool:
+    """Whether this class of the notebook has pickle hooks, and has inherited all of them from libraries."""
+    has_hooks = any(name in vars(it) for it in cls.__mro__[:-1] for name in pickle_hooks.HOOKS)
+    return has_hooks and not _has_own_hooks(cls)
+
+
+def loses_class(cls: Any, reduced: Any) -> bool:
+    """Some hooks name their own class in place of the object's. A library that has made the class knows how to make it again."""
+    if type(reduced) is not tuple or reduced[0] is rebuild.pinned or not is_made_here(cls):
+        return False
+    return id(cls) not in map(id, (reduced[0], getattr(reduced[0], "__self__", None), *reduced[1]))
+
+
+def _has_own_hooks(cls: Any) -> bool:
+    """Its author may leave something out on purpose."""
+    own = filter(is_notebook_class, cls.__mro__)
+    return cls in copyreg.dispatch_table or any(name in vars(it) for it in own for name in pickle_hooks.HOOKS)
 
 
 def _only_finds(obj: Any, make: Any, arguments: Any) -> bool:
@@ -59,8 +90,8 @@ def can_be_lost(cls: Any) -> bool:
 
 @functools.lru_cache(maxsize=1024)
 def _names(cls: type) -> frozenset[str]:
-    """The attributes that its methods and descriptors can set, also by a name in a text."""
-    members = [it for base in cls.__mro__ for it in vars(base).items()]
+    """The attributes that the library's methods and descriptors can set, also by a name in a text."""
+    members = [it for base in cls.__mro__ if not is_made_here(base) for it in vars(base).items()]
     found = {name for name, it in members if defines(type(it), "__get__") and not callable(it)}
     for code in [function.__code__ for _, it in members for function in holders.functions_of(it)]:
         code_stores(code, found)

@@ -141,7 +141,9 @@ def _labels(work: list[Any]) -> set[int]:
 
 
 def _parts(it: Any) -> Iterable[Any]:
-    """Code of libraries would lead to all objects of the process."""
+    """Code of libraries would lead to all objects of the process, and the shell to those of nbos, which may have reused the address."""
+    if it is Context.shell:
+        return ()
     return own_parts(it) if is_a(it, type, FunctionType, ModuleType) else referents(it)
 
 

@@ -1,0 +1,50 @@
+"""A class of the notebook that derives from a library's keeps what it has added, which the pickle hook of its base does not know."""
+
+import pytest
+from beside import CRASH, MOVE, check_beside_plain
+from moving import moving
+
+IMPORTS = "import asyncio, collections, datetime, decimal, fractions, http.cookies, io, queue, random, threading, weakref, numpy as np"
+BASES = """
+import xml.etree.ElementTree as E
+bases = {datetime.date: (2020, 1, 1), decimal.Decimal: '1', fractions.Fraction: (1, 3), collections.Counter: ['aab'], io.StringIO: 'a'}
+bases |= {E.Element: 'a', random.Random: [1], np.ndarray: [0], np.float64: [1]}
+bases |= dict.fromkeys([queue.SimpleQueue, threading.local, threading.Thread, http.cookies.Morsel], ())
+"""
+
+
+@pytest.mark.parametrize("body", [{}, {"__slots__": ("rows", "_n")}], ids=["attributes", "slots"])
+def test_they_stay_with_their_aliases(body):
+    making = f"x = [type('Own', (base,), {body})(*it) for base, it in bases.items()]\nfor it in x: it.rows, it._n = [], 1"
+    naming = "for n, it in enumerate(x): globals()[f'rows{n}'] = it.rows"
+    show = "print(x[:4], [(type(it).__name__, it._n, it.rows is globals()[f'rows{n}']) for n, it in enumerate(x)])"
+    check_beside_plain([IMPORTS, BASES, making, naming, CRASH, show, "for it in x: it._n += 1", MOVE, show])
+
+
+def test_a_table_whose_attributes_are_its_items_keeps_its_default():
+    making = "class Settings(collections.defaultdict): __setattr__ = dict.__setitem__\nx = Settings(list); x.a = 1"
+    check_beside_plain([IMPORTS, making, CRASH, "x['b'], dict(x)"])
+
+
+def test_a_task_keeps_its_attributes():
+    making = "x = asyncio.create_task(asyncio.sleep(0, 1)); x.rows = rows = []; await x"
+    check_beside_plain([IMPORTS, making, CRASH, "x.result(), x.rows is rows"])
+
+
+@pytest.mark.parametrize("base, arguments", [("np.random.RandomState", "1"), ("weakref.WeakValueDictionary", "a=int")])
+def test_one_that_would_not_come_back_is_pinned(base, arguments):
+    with moving() as session:
+        session.run(IMPORTS, f"class Own({base}): pass\nx = Own({arguments})")
+        assert session.pinned() == ["x"]
+
+
+def test_members_of_enumerations_keep_the_content_of_their_other_base():
+    making = """
+import dataclasses, enum
+@dataclasses.dataclass
+class Size: width: int; height: int
+class Screen(Size, enum.Enum): SMALL = 4, 3
+class Columns(list, enum.Enum): ALL = ['a']
+"""
+    show = "Columns.ALL.append(1); Screen.SMALL.width, Screen.SMALL.value, list(Columns.ALL), Columns.ALL.value"
+    check_beside_plain([making, CRASH, show, MOVE, show, MOVE, show])
