@@ -38,6 +38,34 @@ def test_an_alias_into_large_arrays_needs_no_walk_and_hides_no_write(session: Wa
     assert fails(session, ["weights is root[2].get('w')", "weights.sum() == 3", "last is root[-1]"]) == "[]"
 
 
+# The idle kernel stands still before its first seal, until a request comes.
+BEFORE_SEAL = """
+import time
+from nbos_kernel.graph.look import Interrupted, Look
+def late(look, seal=Look._seal):
+    if look._give_way and any(it.core for it in look._old.values()):
+        Look._seal = seal
+        with open(%r, 'a') as file: file.write('idle:seal\\n')
+        try:
+            for _ in range(3000): look._session.chunks.check(); time.sleep(0.01)
+        except Interrupted: pass
+    seal(look)
+Look._seal = late
+"""
+
+
+def test_a_cell_that_comes_while_an_appendix_is_taken_in_finds_a_seal(session: Watched) -> None:
+    (spy := session.folder / "late.py").write_text(BEFORE_SEAL % str(session._log))
+    session.run(f"runpy.run_path({str(spy)!r});")
+    session.run(TREE.format(300))
+    session.run("one = root[2]")
+    session.until_idle_pass("seal")
+    session.looks()
+    session.run("other = root[3]")
+    assert "cell:root" not in session.looks()
+    assert fails(session, ["one is root[2]", "other is root[3]"]) == "[]"
+
+
 def test_a_tuple_of_the_group_is_not_taken_for_a_new_slice() -> None:
     check_beside_plain([TREE.format(400) + "; pairs = [(root[1], root[2])]", "pair = pairs[0]", CRASH, "pair is pairs[0]"])
 

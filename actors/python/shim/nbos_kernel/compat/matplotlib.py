@@ -16,6 +16,6 @@ LIBRARY = Library(
         "matplotlib.rcsetup": "_auto_backend_sentinel",
         "matplotlib.scale": "_scale_mapping",
     },
-    unchecked="_cid_gen _lastKey _pickled_cids _points _renderer _scale_has_axis_parameter _signals _viewLim",
+    unchecked="_cid_gen _lastKey _pickled_cids _points _renderer _scale_has_axis_parameter _signals _update_methods _viewLim",
     files="kinds/figures.py kinds/matplotlib.py settings/matplotlib_options.py",
 )

@@ -10,6 +10,6 @@ LIBRARY = Library(
         "pandas": "DataFrame._accessors DataFrame._metadata _libs.internals.BlockPlacement core.dtypes.base._registry",
         "pandas._config.config": "_global_config _registered_options",
     },
-    unchecked="_mgr _ndarray _obj",
+    unchecked="_mgr _ndarray _obj _references",
     files="kinds/pandas.py settings/pandas_options.py",
 )

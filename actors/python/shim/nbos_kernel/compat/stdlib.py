@@ -42,7 +42,7 @@ LIBRARY = Library(
         _max_workers _member_type_ _name _pool _restype_ _result _scheduled _started _state _target _thread _waiters""",
     files="""extras/futures.py extras/mock_patches.py kinds/classes.py kinds/compressed.py kinds/files.py kinds/generated.py kinds/logs.py
         kinds/memory.py kinds/pickle_hooks.py kinds/threads.py settings/environment.py settings/formats.py settings/visible.py
-        settings/warning_filters.py""",
+        settings/warning_filters.py internal/kinds/c_libraries.py""",
 )
 LIBRARY.require()
 

@@ -30,13 +30,14 @@ from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Walker, nans_of
 from nbos_kernel.internal.graph import destructors, seals
 from nbos_kernel.internal.graph.constants import CONSTANTS
+from nbos_kernel.internal.kinds import c_libraries
 from nbos_kernel.internal.kinds.identities import IDENTITIES
 from nbos_kernel.internal.objects import orders, scanner
 from nbos_kernel.internal.objects.layouts import likely_sort
 from nbos_kernel.internal.objects.loading import Loaded
 from nbos_kernel.internal.settings import verdicts
 from nbos_kernel.internal.settings.opened import OPENED
-from nbos_kernel.kinds import generated, memory
+from nbos_kernel.kinds import generated
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import SHARED_BYTES
 from nbos_kernel.objects.codes import SOURCES, Unmarked
@@ -360,7 +361,7 @@ class Apply:
         pins = list(BOOK.loaded)
         for name in group["names"]:
             session.lost.pop(name, None)
-            if memory.is_used_library(variables.get(name)) and not history.OUTPUT_NAME.match(name):
+            if c_libraries.is_used_library(variables.get(name)) and not history.OUTPUT_NAME.match(name):
                 session.lost[name] = f"NB0421: the C library in '{name}' was loaded again, and may lack the state that earlier calls left"
         for cls in map(rebuild.class_by_id, made):
             if issubclass(cls, Kind):

@@ -249,6 +249,9 @@ class Look:
         """Seals the groups that were pickled. A thread may have changed one since, unless it is as it was before."""
         session = self._session
         self._cutter = Cutter(session.chunks)  # the last one has copies of containers, which count as references
+        if self._give_way and any(it.core for it in self._old.values()):
+            # A group with an appendix has just given up a good seal. Without a new one, the cell that waits might have to walk it.
+            session.codec.check, session.chunks.check = None, lambda: None
         for group in self._pickled:
             if session.groups.by_key.get(group.key) is not group or group.flat is not None:
                 continue

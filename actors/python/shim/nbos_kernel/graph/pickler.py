@@ -27,7 +27,7 @@ import nbos_kernel.extras  # noqa: F401 - its files say what is known of their k
 from nbos_kernel.compat import c_types, cloudpickle
 from nbos_kernel.graph.walk import Facts, Walker
 from nbos_kernel.internal.graph import overwrites
-from nbos_kernel.internal.kinds import additions, dictionaries, interned, unhooked
+from nbos_kernel.internal.kinds import additions, c_libraries, dictionaries, interned, unhooked  # noqa: F401 - the same
 from nbos_kernel.internal.kinds.identities import IDENTITIES, identity_of
 from nbos_kernel.internal.objects import exports, layouts, orders
 from nbos_kernel.internal.objects.heap import Heap
@@ -57,6 +57,7 @@ from nbos_kernel.objects.originals import ORIGINALS
 from nbos_kernel.objects.pins import BOOK, Pin, PinKind, Placeholder, Recipe, absent, pin_of, recipe_of
 from nbos_kernel.objects.segments import Cutting, Stored
 from nbos_kernel.objects.singletons import Singletons
+from nbos_kernel.wire.streams import Sink
 
 if TYPE_CHECKING:
     from nbos_kernel.graph.reach import Search
@@ -302,6 +303,14 @@ class StatePickler(cloudpickle_package.Pickler):
             return instances.made_by_base(obj, reduced)
         return reduced
 
+    def apart(self, obj: Any) -> bytes:
+        """A pickle of its own, which `pickle.loads` can read in any process of the session."""
+        other = StatePickler(sink := Sink(whole=True), self.namespace, self._singletons, Facts())
+        other.dump(obj)
+        if other.pins:
+            raise pickle.PicklingError("a part of it cannot be copied")
+        return b"".join(sink.parts)
+
     def by_reference(self, func: Any) -> Any:
         """A function that a module shows under its name."""
         return cloudpickle.function_reduce(self, func)
@@ -417,10 +426,17 @@ def _constructed(cls: Any, reduced: tuple[Any, ...]) -> Any:
                 reduced = (instances.instance, (cls, base, *reduced[1][1:]), *reduced[2:])
         else:
             _PROVEN.add(cls)
+    if reduced[0] is not instances.instance and len(reduced[1]) == 1 and _may_choose_a_class(cls) and not rebuild.Context.has_older_nodes:
+        reduced = (rebuild.exactly, *reduced[1:])
     if defines(cls, "__getattr__") and len(reduced) > 2 and reduced[2] is not None and not defines(cls, "__setstate__"):
         # The unpickler would ask the still empty object for __setstate__; a proxy recurses for ever.
         return (*reduced[:3], *reduced[3:5], *(None,) * (5 - len(reduced)), rebuild.set_state)
     return reduced
+
+
+@functools.lru_cache(maxsize=4096)
+def _may_choose_a_class(cls: Any) -> bool:
+    return not isinstance(cls.__new__, _BUILTIN_NEW) and layouts.is_only_attributes(cls) and not _answers_for_its_class(cls)
 
 
 @functools.lru_cache(maxsize=4096)

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.kinds.pickle_hooks import set_whole
 from nbos_kernel.objects.kind import Kind
+from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -18,6 +19,8 @@ class Array(Kind):
     types = ("jaxlib._jax.ArrayImpl", "jaxlib.xla_extension.ArrayImpl")
 
     def reduce(self, pickler: StatePickler, array: Any) -> Any:
+        if array.is_deleted() and not Context.has_older_nodes:  # a function with `donate_argnums` has used it up
+            return wide, (deleted, (array.shape, array.dtype))
         reduced = pickler.ordinary(array)
         return (wide, reduced) if len(reduced) == 2 and reduced[0].__module__.startswith("jax") and array.dtype.name in _WIDE else reduced
 
@@ -34,6 +37,16 @@ class Compiled(Kind):
 
 
 # What payloads call.
+
+
+@stored("jaxlib.deleted")
+def deleted(shape: tuple[int, ...], dtype: Any) -> Any:
+    import jax
+    import numpy
+
+    array = jax.device_put(numpy.zeros(shape, dtype))
+    array.delete()
+    return array
 
 
 @stored("jaxlib.wide")

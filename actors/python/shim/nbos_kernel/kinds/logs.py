@@ -7,6 +7,7 @@ handler that a variable holds, or the ``StringIO`` it writes to, stays the same 
 from __future__ import annotations
 
 import functools
+import io
 import logging
 import os
 import sys
@@ -18,6 +19,7 @@ from typing import Any
 from nbos_kernel.compat.library import is_being_imported
 from nbos_kernel.internal.project import renames
 from nbos_kernel.internal.settings.imports import is_of_library, watch_table
+from nbos_kernel.kinds import pickle_hooks
 from nbos_kernel.objects.digests import Named, attributes
 from nbos_kernel.objects.kind import Found, Kind, Sharing, full_name
 from nbos_kernel.objects.originals import ORIGINALS
@@ -229,12 +231,20 @@ class FileHandler(Kind):
     types = (logging.FileHandler,)
 
     def reduce(self, pickler: Any, handler: logging.FileHandler) -> Any:
+        if handler.stream is not None and not _has_own_file(handler):
+            return file_handler, (type(handler),), dict(vars(handler)), None, None, set_handler
         state = {**vars(handler), "stream": None}
         if handler.stream is not None:
             handler.flush()
             state["stream"] = handler.stream.tell()  # changes with each record: the others must not write over it
         state["baseFilename"] = renames.to_store(renames.present(os.path.abspath(handler.baseFilename)))
         return file_handler, (type(handler),), state, None, None, set_file_handler
+
+
+def _has_own_file(handler: Any) -> bool:
+    """False for a stream that compresses, leads elsewhere, or has another holder than the handler and this question."""
+    is_plain = type(handler.stream) is io.TextIOWrapper and type(handler.stream.buffer) in (io.BufferedWriter, io.BufferedRandom)
+    return is_plain and getattr(handler.stream, "name", None) == handler.baseFilename and sys.getrefcount(handler.stream) <= 2
 
 
 class Handler(Kind):
@@ -253,12 +263,25 @@ class Logger(Kind):
 
     def sharing(self, cls: type) -> Sharing:
         """What the notebook attached to loggers is one member, `Logging`."""
-        return Sharing.NOTHING
+        return Sharing.PARTS
+
+    def walk(self, walker: Any, logger: Any) -> None:
+        if not _is_registered(logger) and walker.meet(logger):
+            walker.has_class(type(logger))
+            walker.push(vars(logger))
+
+    def reduce(self, pickler: Any, logger: Any) -> Any:
+        return pickler.ordinary(logger) if _is_registered(logger) else pickler.singleton(logger) or pickle_hooks.by_attributes(logger)
 
     def digest(self, logger: Any) -> Found:
         """Its parent and its manager lead to all loggers of the process; how long it remembers its level is its own affair."""
         about = f"{full_name(type(logger))} {logger.name} {logger.level} {logger.propagate} {logger.disabled}"
         return about, [(".__class__", type(logger)), *attributes(logger, _KNOWN - {"handlers", "filters"})]
+
+
+def _is_registered(logger: Any) -> bool:
+    """`getLogger` gives each logger its manager. One from ``logging.Logger(name)`` is an ordinary object."""
+    return logger is logging.root or vars(logger).get("manager") is logging.root.manager
 
 
 class Manager(Named):

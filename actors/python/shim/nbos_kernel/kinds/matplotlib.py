@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 import matplotlib
 
+from nbos_kernel.internal.kinds.attributes import Recent
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.digests import attributes, hash_of
 from nbos_kernel.objects.kind import Call, Child, Found, Kind, Sharing, Type, full_name, known
@@ -39,6 +40,8 @@ _PARTS = "artist.Artist markers.MarkerStyle path.Path".split()
 _HOLDERS = "markers markers.MarkerStyle path.Path transforms.IdentityTransform".split()
 # The table that was loaded last for each place, because a figure may load before its style or its colour map.
 _LOADED: dict[tuple[str, str], Any] = {}
+# The compiled part of a renderer does not tell its dots per inch.
+_RESOLUTIONS: weakref.WeakKeyDictionary[Any, float] = weakref.WeakKeyDictionary()
 
 
 class Part(Kind):
@@ -103,7 +106,27 @@ class Renderer(Kind):
     types = ("matplotlib.backends.backend_agg.RendererAgg",)
 
     def children(self, renderer: Any) -> Any:
+        _RESOLUTIONS[renderer._renderer] = renderer.dpi
         return (renderer._renderer,)
+
+    def reduce(self, pickler: StatePickler, renderer: Any) -> Any:
+        """Its hook gives an empty one."""
+        reduced = pickler.ordinary(renderer)
+        return reduced if Context.has_older_nodes else (*reduced[:2], (reduced[2], *self.children(renderer)), None, None, set_renderer)
+
+
+class Pixels(Recent):
+    """The compiled part of a renderer. The array from ``np.asarray(canvas.buffer_rgba())`` lies in it."""
+
+    types = ("matplotlib.backends._backend_agg.RendererAgg",)
+
+    def reduce(self, pickler: StatePickler, pixels: Any) -> Any:
+        height, width, _ = memoryview(pixels).shape or ()
+        # Only a renderer draws, so the resolution of pixels that have outlived theirs does not matter.
+        return type(pixels), (width, height, _RESOLUTIONS.get(pixels, 100)), pickle.PickleBuffer(pixels), None, None, set_pixels
+
+    def digest(self, pixels: Any) -> Found:
+        return f"pixels {memoryview(pixels).shape} {hash_of(memoryview(pixels).cast('B'))}", []
 
 
 class Artist(Kind):
@@ -156,7 +179,9 @@ class Canvas(Kind):
         state = {name: value for name, value in vars(canvas).items() if name not in _DRAWN}
         renderer = vars(canvas).get("renderer")
         drawn = None
-        if type(renderer).__name__ == "RendererAgg":
+        if type(renderer).__name__ == "RendererAgg" and not Context.has_older_nodes:
+            state |= {"renderer": renderer, "_lastKey": canvas._lastKey}
+        elif type(renderer).__name__ == "RendererAgg":
             drawn = (renderer.width, renderer.height, renderer.dpi, bytes(renderer.buffer_rgba()), canvas._lastKey)
         return bare, (type(canvas),), (state, drawn), None, None, set_canvas
 
@@ -357,7 +382,19 @@ def set_canvas(canvas: Any, state: tuple[dict[str, Any], Any]) -> None:
 
         width, height, dpi, pixels, key = drawn
         canvas.renderer, canvas._lastKey = RendererAgg(width, height, dpi), key
-        memoryview(canvas.renderer._renderer).cast("B")[:] = pixels
+        set_pixels(canvas.renderer._renderer, pixels)
+
+
+@stored("matplotlib.set_pixels")
+def set_pixels(pixels: Any, content: Any) -> None:
+    memoryview(pixels).cast("B")[:] = memoryview(content).cast("B")
+
+
+@stored("matplotlib.set_renderer")
+def set_renderer(renderer: Any, state: tuple[dict[str, Any], Any]) -> None:
+    renderer.__setstate__(state[0])
+    renderer._renderer = state[1]
+    renderer._update_methods()
 
 
 @stored("figures.set_manager")

@@ -16,7 +16,7 @@ from nbos_kernel.kinds import numpy_memory as arrays
 from nbos_kernel.objects.classify import is_notebook_class
 from nbos_kernel.objects.digests import Shown, attributes, hash_of
 from nbos_kernel.objects.kind import Found, Kind, Sharing, Type
-from nbos_kernel.objects.rebuild import bare
+from nbos_kernel.objects.rebuild import Context, bare, pinned
 from nbos_kernel.objects.survey import MANY
 from nbos_kernel.stored import stored
 
@@ -111,6 +111,14 @@ class Index(Kind):
     def state(self, index: Any, digest: Callable[[Any], bytes]) -> Any:
         """The levels of a `MultiIndex` travel from its cache."""
         return None if isinstance(index, pandas.MultiIndex) else _without_caches(index)
+
+    def reduce(self, pickler: StatePickler, index: Any) -> Any:
+        """An index can lie in the memory of a column. pandas copies that column before a write only if it counts the index."""
+        reduced = pickler.whole(index) if _is_of_pandas(type(index)) else additions.with_them(index, pickler.ordinary(index))
+        references = vars(index).get("_references")
+        if references is None or reduced[0] is pinned or not copy_on_write() or Context.has_older_nodes:
+            return reduced
+        return counted_index, (*reduced[:2], _sharing(pickler, references)), *reduced[2:]
 
     def digest(self, index: Any) -> Found:
         frequency = getattr(index, "freqstr", None) if hasattr(index, "freq") else None
@@ -271,8 +279,7 @@ class Block(Kind):
         references = getattr(block, "refs", None)
         if references is None:
             return pickler.ordinary(block)
-        sharing, _ = pickler.made.setdefault(("blocks", id(references)), (SharedBlocks(), references))
-        return make_block, (block.values, block.mgr_locs.indexer, block.ndim, sharing)
+        return make_block, (block.values, block.mgr_locs.indexer, block.ndim, _sharing(pickler, references))
 
 
 class SeriesManager(Kind):
@@ -294,6 +301,10 @@ class Flags(Kind):
     def reduce(self, pickler: StatePickler, flags: Any) -> Any:
         frame = flags._obj()
         return (flags_of, (frame,)) if frame is not None and frame.flags is flags else pickler.ordinary(flags)
+
+
+def _sharing(pickler: StatePickler, references: Any) -> Any:
+    return pickler.made.setdefault(("blocks", id(references)), (SharedBlocks(), references))[0]
 
 
 def _is_of_pandas(cls: type) -> bool:
@@ -341,7 +352,7 @@ def _arrays_in(block: Any) -> list[Any]:
 
 @stored("frames.Sharing")
 class SharedBlocks:
-    """Stands for the list of blocks that share one piece of memory."""
+    """Stands for the list of blocks and indexes that share one piece of memory."""
 
     __slots__ = ("references",)
 
@@ -361,6 +372,17 @@ def make_block(values: Any, places: Any, dimensions: int, sharing: SharedBlocks)
     made = get_block_type(values.dtype)(values, placement=BlockPlacement(places), ndim=dimensions, refs=sharing.references)
     sharing.references = made.refs
     return made
+
+
+@stored("frames.counted_index")
+def counted_index(make: Any, arguments: tuple[Any, ...], sharing: SharedBlocks) -> Any:
+    index = make(*arguments)
+    if sharing.references is None:
+        sharing.references = index._references
+    else:
+        index._references = sharing.references
+        sharing.references.add_index_reference(index)
+    return index
 
 
 @stored("frames.flags_of")

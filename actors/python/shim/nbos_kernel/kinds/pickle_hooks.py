@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 OWNS_NATIVE = "it owns something in compiled code, which only this process has"
 
 HOOKS = ("__reduce_ex__", "__reduce__", "__getstate__", "__getnewargs__", "__getnewargs_ex__")
-_BARE = (copyreg.__newobj__, copyreg.__newobj_ex__, copyreg._reconstructor, instances.instance)  # type: ignore[attr-defined]
+_BARE = (copyreg.__newobj__, copyreg.__newobj_ex__, copyreg._reconstructor, instances.instance, rebuild.exactly)  # type: ignore[attr-defined]
 # Attributes of these names can be computed again, and may be wrong in another process.
 is_derived = functools.lru_cache(maxsize=4096)(re.compile(r"cache|memo(?!ry)|hash|(?<![a-z])r?lock|mutex", re.IGNORECASE).search)
 _HANDLE = re.compile(r"handle$|ptr|pointer", re.IGNORECASE)

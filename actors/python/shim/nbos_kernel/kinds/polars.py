@@ -11,6 +11,7 @@ from typing import Any
 
 import polars
 
+from nbos_kernel.internal.kinds import inner_pickles
 from nbos_kernel.objects.kind import Call, Kind
 
 # polars serialises fewer rows, and a plan of fewer bytes, in a few milliseconds.
@@ -56,14 +57,21 @@ def _with_order(column: Any, make: Any, *arguments: Any) -> Any:
     return make, arguments
 
 
+class Expression(Kind):
+    types, exact = (polars.Expr,), True
+
+    def reduce(self, pickler: Any, expression: Any) -> Any:
+        return inner_pickles.whole(pickler, expression)
+
+
 class Query(Kind):
     types, exact = (polars.LazyFrame,), True
 
     def reduce(self, pickler: Any, query: Any) -> Any:
-        """A plan contains the frames that it reads, and never changes, unless it has pickled a Python function with its globals."""
+        """A plan contains the frames that it reads, and never changes, unless it has pickled a function of the notebook."""
         plan, data = _PLANS.get(id(query), (None, b""))
         if plan is not query._ldf or Kind.distrusts or len(vars(query)) > 1:
-            reduced = pickler.whole(query)
+            reduced = inner_pickles.whole(pickler, query)
             data = (*reduced, b"")[2]
             if type(data) is not bytes or len(data) < _LARGE_PLAN or b"__main__" in data:
                 return reduced

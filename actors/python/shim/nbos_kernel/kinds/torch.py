@@ -217,6 +217,14 @@ class Live(Kind):
         return "it works only in the process that made it"
 
 
+class Script(Kind):
+    types = ("torch.jit._script.ScriptModule",)
+
+    def children(self, module: Any) -> Any:
+        """Compiled code holds its tensors, which are also those of the module that it was made from."""
+        return vars(module), *module.parameters(), *module.buffers()
+
+
 class Batches(Attributes):
     """The position in an epoch lies in the generator of the sampler."""
 
@@ -235,6 +243,13 @@ class Operator(Shown):
 
 class Setting(Shown):
     types = ("torch.dtype", "torch.device", "torch.Size", "torch.layout")
+
+
+class Limits(Shown):
+    types = (torch.finfo, torch.iinfo)
+
+    def reduce(self, pickler: StatePickler, limits: Any) -> Any:
+        return type(limits), (getattr(torch, limits.dtype),)
 
 
 class Node(Named):

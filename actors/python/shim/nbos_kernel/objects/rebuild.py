@@ -154,6 +154,13 @@ def bare(cls: Any) -> Any:
     return cls.__new__(cls)
 
 
+@stored("rebuild.exactly")
+def exactly(cls: Any) -> Any:
+    """A `__new__` may choose another class when it gets no arguments, as scipy's `Normal` gives a `StandardNormal`."""
+    made = cls.__new__(cls)
+    return made if type(made) is cls else object.__new__(cls)
+
+
 @stored("rebuild.new")
 def new(cls: Any, arguments: tuple[Any, ...], keywords: dict[str, Any] | None = None) -> Any:
     return cls.__new__(cls, *arguments, **(keywords or {}))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from nbos_kernel.internal.settings.opened import OPENED
+from nbos_kernel.internal.settings.polars_categories import Categories
 from nbos_kernel.settings.debugging import DEBUGGING
 from nbos_kernel.settings.environment import environment
 from nbos_kernel.settings.formats import formats
@@ -17,4 +18,4 @@ from nbos_kernel.settings.sources import Python, Sources
 
 def providers(shell: Any) -> list[Setting]:
     """In the order in which they are written. Behind ``sys.path`` installed modules are loaded, and some read the environment."""
-    return [Python(), *environment(), *paths(shell), OPENED, *formats(), Sources(), DEBUGGING, *generators(), *process(shell)]
+    return [Python(), *environment(), *paths(shell), OPENED, *formats(), Sources(), DEBUGGING, Categories(), *generators(), *process(shell)]

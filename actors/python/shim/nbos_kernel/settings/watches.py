@@ -50,33 +50,33 @@ class Watch(NamedTuple):
         is_unused = self.chain.use is not Use.READ
         return _is_function(self.it) and (bool(_getters(self._name())) or is_unused and self._is_compiled() or self._works_on_default())
 
-    def outcome(self, namespace: dict[str, Any], *, has_shown: bool, has_changes: bool) -> Change | str | None:
-        """The option that the statement has set, or the reason why it cannot be read. `has_shown`: the cell had a result."""
+    def outcome(self, namespace: dict[str, Any], *, has_shown: bool, has_changes: bool) -> list[Change] | str:
+        """The options that the statement has set, or the reason why they cannot be read. `has_shown`: the cell had a result."""
         chain, name = self.chain, self._name()
         if chain.use is Use.SET:
-            return self._assigned(name)
+            return list(filter(None, [self._assigned(name)]))
         if self._works_on_default():
             return f"{name}() works on an object that the library keeps in compiled code"
-        for inner in [it for it in self._calls() if is_compiled_function(it.it)]:
-            if isinstance(found := inner.outcome(namespace, has_shown=False, has_changes=False), Change):
-                return found
-        if has_changes:
-            return None
+        inner = [it for it in self._calls() if is_compiled_function(it.it)]
+        found = (it.outcome(namespace, has_shown=False, has_changes=False) for it in inner)
+        if (options := [option for it in found if not isinstance(it, str) for option in it]) or has_changes:
+            return options
         owner, path = self.owner, self.owner_path
         if owner is None:  # the notebook has imported the function by itself
             owner = sys.modules.get(getattr(self.it, "__module__", None) or "")
             path = None if owner is None else holders.path_of(owner)
         for getter in _getters(name):
             if path is not None and is_plain(ask(owner, SETTER, (name, getter))):
-                return Change(path, owner, SETTER, (name, getter), MISSING, None)
+                return [Change(path, owner, SETTER, (name, getter), MISSING, None)]
         is_unused = chain.use is Use.DROPPED or chain.use is Use.SHOWN and not has_shown
         has_effect = _getters(name) or is_unused and all(type(namespace.get(it)) in ATOMS for it in chain.arguments)
         # Compiled code that gets a class or a function of the notebook, and gives nothing back, has registered it.
         has_code = any(is_made_here(it) or is_made_here(type(it)) for it in map(namespace.get, chain.arguments))
         has_effect = has_effect or has_code and (is_unused or chain.use is Use.PASSED and not has_shown)
         # A compiled function need not know its module.
-        is_compiled = has_effect and (self._is_compiled() or (is_compiled_function(self.it) and not self.it.__module__ and _getters(name)))
-        return f"{name}() keeps it in compiled code" if is_compiled else None
+        setters = [it.it for it in (self, *inner) if is_compiled_function(it.it) and _getters(name) and _getters(it._name())]
+        is_compiled = has_effect and (self._is_compiled() or not all(it.__module__ for it in setters))
+        return f"{name}() keeps it in compiled code" if is_compiled else []
 
     def _name(self) -> str:
         last = "".join(self.chain.names[-1:])

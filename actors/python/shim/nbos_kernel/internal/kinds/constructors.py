@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.internal.objects import layouts
 from nbos_kernel.kinds import instances
+from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.objects.kind import Call
 from nbos_kernel.stored import stored
@@ -38,7 +39,7 @@ def is_constructed(cls: Any, make: Any) -> bool:
     """Whether Python code of the class chooses the object that a load gets."""
     if make is cls and type(type(cls).__call__) is FunctionType:
         return True
-    return make in (cls, copyreg.__newobj__, copyreg.__newobj_ex__) and type(cls.__new__) is not type(object.__new__)  # type: ignore[attr-defined]
+    return make in (cls, copyreg.__newobj__, copyreg.__newobj_ex__, rebuild.exactly) and type(cls.__new__) is not type(object.__new__)  # type: ignore[attr-defined]
 
 
 def spare_of(pickler: StatePickler, cls: Any, attributes: Attributes, sent: Container[int], derived: Container[str]) -> Attributes | None:

@@ -181,11 +181,11 @@ class Observer:
             outcome = watch.outcome(space, has_shown=has_shown, has_changes=has_changes)
             if isinstance(outcome, str):
                 self.unread[watch.library] = outcome
-            elif outcome is not None:
+            elif outcome:
                 # The other process runs the property's code, which makes the same changes there.
                 for change in own if len(statements.chains(code)) == len(codes) == 1 else ():
                     self._found.pop(change.place, None)
-                self._found[outcome.place] = outcome
+                self._found.update((it.place, it) for it in outcome)
 
     def look(self, scope: Scope, check: Callable[[], None], *, has_shown: bool) -> list[Change]:
         """The changes since the last look. The idle kernel finds those of a cell that names no library."""

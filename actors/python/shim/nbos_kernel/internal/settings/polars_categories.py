@@ -1,0 +1,55 @@
+"""polars numbers the texts of all categorical columns in one table, in the order in which it meets them. People use these numbers as
+labels, so the table is filled before any column is loaded."""
+
+from __future__ import annotations
+
+import importlib
+import io
+import sys
+from typing import Any
+
+from nbos_kernel.compat.library import is_being_imported
+from nbos_kernel.objects.rebuild import Context
+from nbos_kernel.settings.places import Scope
+from nbos_kernel.settings.setting import Setting
+
+# The table only grows, or begins anew. So many of its texts tell a new one from the last.
+_SAMPLE = 64
+
+
+class Categories(Setting):
+    key = "@polars.categories"
+
+    def __init__(self) -> None:
+        self._sample: list[Any] = [0]
+        self._table: bytes | None = None
+        # polars drops the table with its last column, so this one keeps it until the variables are there.
+        self._column: Any = None
+
+    def unchanged(self, scope: Scope) -> bool:
+        self._column = None
+        return False
+
+    def read(self) -> bytes | None:
+        polars: Any = sys.modules.get("polars")
+        if polars is None or is_being_imported(polars) or Context.has_older_nodes:
+            return None
+        count = _count(polars)
+        sample = [count, *map(polars.Categories().__getitem__, range(0, count, 1 + count // _SAMPLE))] if count else [0]
+        if sample != self._sample:
+            numbers = polars.int_range(count, dtype=polars.UInt32, eager=True)
+            texts = getattr(numbers.cat, "to", numbers.cast)(polars.Categorical, strict=False).cast(polars.String)
+            self._sample, self._table = sample, texts.to_frame().write_ipc(None).getvalue()
+        return self._table
+
+    def write(self, value: bytes) -> None:
+        polars, self._column = importlib.import_module("polars"), None
+        self._column = polars.read_ipc(io.BytesIO(value)).to_series().cast(polars.Categorical)
+
+
+def _count(polars: Any) -> int:
+    """Zero for a version that has no such table."""
+    try:
+        return int(polars.Categories()._categories.num_cats_upper_bound())
+    except AttributeError:
+        return 0
