@@ -1,6 +1,7 @@
 """A copy has the class and the value of its original, whatever the constructor of its library answers."""
 
 import pytest
+from beside import CRASH, check_beside_plain, with_library
 from moving import moving
 
 LIBRARY = """
@@ -104,3 +105,16 @@ def test_a_placeholder_names_its_own_variable(session):
     session.crash()
     for name in ("second", "third"):
         assert f"variable '{name}'" in session.attempt(f"{name}[1].size").evalue
+
+
+def test_a_constructor_without_arguments_may_choose_another_class(tmp_path):
+    source = """
+class Normal:
+    def __new__(cls, mean=None): return super().__new__(Standard if mean is None else cls)
+    def __init__(self, mean=None): self.given = mean
+    def mean(self): return self.given
+class Standard(Normal):
+    def mean(self): return 0
+"""
+    making = "class Own(lib.Normal): pass\nfew = [lib.Normal(3), lib.Normal(), Own(4)]; many = [lib.Normal(n) for n in range(2000)]"
+    check_beside_plain([with_library(tmp_path, source), making, CRASH, "[(type(it), it.mean()) for it in few + many[-1:]]"])

@@ -1,4 +1,4 @@
-"""Arrays keep their values and their shared memory in any layout, whoever owns that memory."""
+"""Arrays keep their values and their shared memory in any layout, also in borrowed memory."""
 
 import numpy
 import pytest

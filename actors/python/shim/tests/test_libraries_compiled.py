@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from beside import MOVE, check_beside_plain, with_library
+from beside import CRASH, MOVE, check_beside_plain, with_library
 from moving import Moving, moving
 from replica import Store
 from test_libraries_state import needs, stays_the_same
@@ -189,3 +189,38 @@ def test_a_library_is_not_pinned_because_numba_compiles_its_function(tmp_path):
             "lib.twice(x), lib.twice(3)",
         ]
     )
+
+
+def test_categories_of_polars_keep_their_numbers() -> None:
+    needs("polars")
+    making = "import polars as pl; z = pl.Series(list('qprq'), dtype=pl.Categorical).sort(); a = pl.Series(['r', 's'], dtype=z.dtype)"
+    numbers = "[it.to_physical().to_list() for it in (a, z, pl.Series(['q', 'new'], dtype=z.dtype))]"
+    anew = "a = z = pl.Series(list('srq'), dtype=pl.Categorical)[1:]"
+    check_beside_plain([making, MOVE, numbers, CRASH, numbers, "del a, z", MOVE, anew, MOVE, numbers])
+
+
+def test_a_function_in_a_query_of_polars_sees_the_variables_as_they_are() -> None:
+    needs("polars")
+    making = """import polars as pl
+k, seen = 1, []
+def scaled(x): seen.append(k); return x * k
+expression = pl.col.a.map_elements(lambda x: scaled(x), pl.Int64)
+choice = pl.when(True).then(expression)
+frame = pl.LazyFrame({'a': [1]}); queries = [frame.select(expression), frame.map_batches(scaled)]"""
+    using = "[it.collect().item() for it in (*queries, frame.select(expression), frame.select(choice))]"
+    check_beside_plain([making, MOVE, "k = 5", using, CRASH, "seen", "def scaled(x): return x * -1", MOVE, using])
+
+
+def test_options_of_polars_travel_and_its_seed_is_told_of() -> None:
+    needs("polars")
+    setting = "import polars as pl; pl.Config.set_thousands_separator(','); pl.Config.set_tbl_rows(2);"
+    check_beside_plain([setting, CRASH, "print(pl.Series([1000.5] * 9))"])
+    with moving() as session:
+        session.run("import polars as pl", "pl.set_random_seed(1)")
+        assert session.pinned() == ["polars.*"]
+
+
+def test_a_donated_array_and_the_limits_of_a_type_pin_nothing() -> None:
+    needs("jax")
+    making = "import jax, torch; x = jax.numpy.ones(3); y = jax.jit(lambda it: it + 1, donate_argnums=0)(x); i = torch.finfo(torch.half)"
+    check_beside_plain([making, MOVE, "x.is_deleted(), x.shape, x.dtype, y, i"])

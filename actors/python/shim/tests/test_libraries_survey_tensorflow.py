@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from beside import CRASH, MOVE, check_beside_plain
 from moving import moving
+from test_hidden_holds import check_left_behind
 
 pytestmark = pytest.mark.heavy
 
@@ -174,3 +175,8 @@ def test_a_tape_keeps_its_model_while_the_session_is_away() -> None:
         assert session.touches("model.build()") == ["tape"]
         session.move()
         assert session.run("[it.numpy().item() for it in tape.gradient(out, model.variables)]") == "[3.0, 1.0]"
+
+
+def test_a_concrete_function_does_not_go_on_with_an_outdated_variable():
+    making = "import tensorflow as tf; x = tf.Variable(1.0); held = tf.function(lambda: x * 2).get_concrete_function()"
+    check_left_behind(making, "float(x.assign(5))", "held()")

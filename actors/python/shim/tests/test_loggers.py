@@ -36,3 +36,21 @@ def test_a_handler_of_a_library_gets_its_level_back(tmp_path):
 def test_the_handler_of_last_resort_keeps_its_level():
     level, shown = "import logging; logging.lastResort.setLevel({})".format, "logging.lastResort.level"
     check_beside_plain([level(50), CRASH, shown, level(30), MOVE, shown])
+
+
+def test_a_logger_outside_the_registry_is_an_ordinary_object():
+    making = """import io, logging
+class Own(logging.Logger): pass
+text = io.StringIO(); loggers = [logging.Logger('a'), Own('a', 30), logging.RootLogger(10)]
+for it in loggers: it.addHandler(logging.StreamHandler(text))"""
+    using = "[it.info('x') for it in loggers]; text.getvalue(), loggers, 'a' in logging.root.manager.loggerDict"
+    check_beside_plain([making, MOVE, using, CRASH, using])
+
+
+def test_a_file_handler_keeps_a_stream_that_is_not_only_its_own():
+    making = """import io, logging
+one, other, text = logging.FileHandler('a.log', 'w'), logging.FileHandler('b.log'), io.StringIO()
+file = one.stream; other.setStream(text).close()
+log = logging.getLogger('mine'); log.addHandler(one); log.addHandler(other)"""
+    using = "log.error('a'); print('b', file=file, flush=True); open('a.log').read(), text.getvalue()"
+    check_beside_plain([making, MOVE, using, CRASH, using])

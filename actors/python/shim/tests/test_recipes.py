@@ -5,7 +5,7 @@ from moving import moving
 
 def test_it_stays_pinned_while_cells_run_elsewhere():
     with moving() as session:
-        session.run("import io; view = io.BytesIO(b'a').getbuffer()")
+        session.run("import io; file = io.BytesIO(b'a'); view = file.getbuffer()")
         session.move()
         session.run("other = repr(io)")
         assert session.pinned() == session.touches("view[0]") == ["view"]

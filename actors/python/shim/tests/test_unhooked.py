@@ -88,3 +88,17 @@ def test_a_hook_with_a_reason_stays_and_its_wrong_copy_is_pinned(tmp_path):
         session.run("d._value = 1; e, f = lib.Reopens(0.5), lib.Enrols(0.5)")
         session.move()
         assert session.pinned() == ["a", "b", "c", "d", "e", "f"]
+
+
+def test_a_hook_that_copies_a_named_part_is_left_out(tmp_path):
+    """The part has hooks of its own, and a hash as tensors have."""
+    source = """
+import numpy
+class Column(numpy.ndarray):
+    def __hash__(self): return id(self)
+    def __reduce__(self): return super().__reduce__()
+class Table:
+    def __init__(self): self.column = numpy.zeros(2).view(Column)
+    def __setstate__(self, state): self.column = state['column'].copy()
+"""
+    check_beside_plain([with_library(tmp_path, source), "table = lib.Table(); part = table.column", MOVE, "part[0] = 1; table.column"])

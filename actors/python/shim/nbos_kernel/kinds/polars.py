@@ -58,7 +58,7 @@ def _with_order(column: Any, make: Any, *arguments: Any) -> Any:
 
 
 class Expression(Kind):
-    types, exact = (polars.Expr,), True
+    types = (polars.Expr,)
 
     def reduce(self, pickler: Any, expression: Any) -> Any:
         return inner_pickles.whole(pickler, expression)

@@ -185,8 +185,16 @@ class Live(Apart):
         tf.Operation,
         tf.distribute.Strategy,
         "tensorflow.python.data.ops.iterator_ops.OwnedIterator",
-        "tensorflow.python.eager.polymorphic_function.concrete_function.ConcreteFunction",
     )
+
+
+class Traced(Apart):
+    types = ("tensorflow.python.eager.polymorphic_function.concrete_function.ConcreteFunction",)
+
+    def walk(self, walker: Any, function: Any) -> None:
+        """It would go on with the old handles of variables that another host has changed."""
+        if walker.meet(function):
+            walker.push(*vars(function).get("_captured_inputs", ()))
 
 
 def _options(it: Any) -> dict[str, Any]:

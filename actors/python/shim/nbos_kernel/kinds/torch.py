@@ -195,7 +195,7 @@ class TypedStorage(Storage):
 
 
 class Module(Kind):
-    types = ("torch.nn.modules.module.Module",)
+    types: tuple[str, ...] = ("torch.nn.modules.module.Module",)
 
     def reduce(self, pickler: StatePickler, module: Any) -> Any:
         cls = type(module)
@@ -223,6 +223,14 @@ class Script(Kind):
     def children(self, module: Any) -> Any:
         """Compiled code holds its tensors, which are also those of the module that it was made from."""
         return vars(module), *module.parameters(), *module.buffers()
+
+
+class Graph(Module):
+    types = ("torch.fx.graph_module.GraphModule",)
+
+    def stays(self, module: Any) -> str | None:
+        """Its hook traces the code again, and a program of ``torch.export`` needs the example values of the old nodes."""
+        return "the shapes in its graph cannot be copied" if any("val" in it.meta for it in module.graph.nodes) else None
 
 
 class Batches(Attributes):
@@ -333,7 +341,8 @@ class Scaler(Kind):
 
 def _identity(storage: Any) -> int:
     """A number that storages with the same memory have. The address of a GPU's memory changes when it has been away."""
-    return int(TWINS.place(storage)[0]._cdata if storage.device.type == "cuda" else storage.data_ptr())
+    device = storage.device.type
+    return int(TWINS.place(storage)[0]._cdata if device == "cuda" else device != "meta" and storage.data_ptr())
 
 
 def _share(walker: Walker, storage: Any, pointer: int) -> None:

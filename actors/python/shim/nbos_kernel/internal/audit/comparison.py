@@ -15,7 +15,7 @@ from nbos_kernel.internal.audit.description import STAYS, Describer, Description
 from nbos_kernel.internal.audit.trust import package_of
 from nbos_kernel.internal.kinds.parts import ADDRESSES
 from nbos_kernel.objects import libraries
-from nbos_kernel.objects.classify import ATOMS
+from nbos_kernel.objects.classify import ATOMS, defines
 from nbos_kernel.objects.kind import full_name
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.objects.pins import Placeholder, pin_of
@@ -56,7 +56,9 @@ class Comparison:
             if key not in met and key not in self._equal:
                 met[key] = pair[2]
                 if (where := self._compare(pair, work)) is not None:
-                    self._suspects[name + SUSPECTS] = "\n".join(dict.fromkeys(self._classes_above(pair)))
+                    # Only the hook of a holder can make two objects of one.
+                    suspects = self._classes_above(pair[4] if self._lost_alias(pair) else pair)
+                    self._suspects[name + SUSPECTS] = "\n".join(dict.fromkeys(suspects))
                     return where
         self._equal |= met
         return None
@@ -91,8 +93,7 @@ class Comparison:
             if cls is dict and above is not None and above[1] not in self._names and path.rpartition(".")[2].startswith("_"):
                 is_excused = is_excused or (_is_unique(above[2]) and above[2].__reduce_ex__(5)[1:] == ((),))
             return None if is_excused else f"{path} is here {node.text[:_SHOWN]} and there {text[:_SHOWN]}"
-        name = self._names.get(original) if isinstance(original, int) else None
-        if name is not None and copy is not self._namespace.get(name, copy) and not _is_value(cls) and "<" not in path:
+        if name := self._lost_alias(pair):
             return f"{path} is here the same object as {name}, and there it is not"
         below, has_caches = dict(children), _is_value(cls) or (package_of(cls) in libraries.KNOWN and package_of(cls) != "__main__")
         for step in {**node.below, **below}:
@@ -106,6 +107,12 @@ class Comparison:
             elif not (may_differ or (step[0] == "." and _may_be_in_one(cls, step, node, below))):
                 return f"{path}{step[:_SHOWN]} is {'only' if step in below else 'missing'} there"
         return None
+
+    def _lost_alias(self, pair: Pair) -> str | None:
+        """The variable that names the original, and does not name the copy."""
+        path, original, copy, *_ = pair
+        name = self._names.get(original) if isinstance(original, int) else None
+        return name if name and copy is not self._namespace.get(name, copy) and _can_change(type(copy)) and "<" not in path else None
 
     def _is_steady(self, copy: Any) -> bool:
         """Whether the hooks of a compiled class say the same of equal objects. Some write addresses, or a table in any order."""
@@ -155,6 +162,11 @@ def _stored_arguments(cls: type) -> set[str]:
 def _is_value(cls: Any) -> bool:
     """Python's rule is that an object which is hashed by its content does not change. So whatever it fills in later is a cache."""
     return cls.__hash__ is not None and cls.__eq__ is not object.__eq__
+
+
+def _can_change(cls: Any) -> bool:
+    """A tensor has a hash too, and compares by element."""
+    return not _is_value(cls) or (defines(cls, "__dlpack__") and defines(cls, "__setitem__"))
 
 
 def _may_be_in_one(cls: type, step: str, original: Node, copy: dict[str, Any]) -> bool:

@@ -1,0 +1,43 @@
+"""A pinned object that holds a variable in compiled code must not go on with an outdated copy of it."""
+
+import pytest
+from moving import moving
+from test_reading import needs_torch
+
+MODEL = "import torch; x = torch.nn.Linear(1, 1); one = torch.ones(1); "
+TRAINING = "x.weight.data.fill_(5); x.weight.item()"
+
+
+def check_left_behind(making, change, use):
+    with moving() as session:
+        session.run(making)
+        assert session.pinned() == ["held"]
+        session.move()
+        assert session.run(change) == "5.0"
+        session.move()
+        assert "was left behind" in session.attempt(use).evalue
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        ("import ctypes; x = ctypes.c_float(1); held = ctypes.pointer(x)", "x.value = 5; x.value", "held[0]"),
+        ("import ctypes; x = []; held = ctypes.CFUNCTYPE(None, ctypes.c_int)(x.append)", "x.append(5.0); x[0]", "held(1)"),
+        pytest.param((MODEL + "held = torch.jit.trace(x, one)", TRAINING, "held(one)"), marks=[needs_torch, pytest.mark.heavy]),
+    ],
+    ids=["pointer", "callback", "traced"],
+)
+def test_the_user_is_told(steps):
+    check_left_behind(*steps)
+
+
+@needs_torch
+@pytest.mark.heavy
+def test_only_the_graph_of_an_exported_program_stays():
+    with moving() as session:
+        session.run(MODEL + "held = torch.export.export(x, (one,))")
+        assert session.pinned() == ["held"]
+        session.move()
+        session.run(TRAINING)
+        session.move()
+        assert session.run("held.module()(one).equal(x(one))") == "True"

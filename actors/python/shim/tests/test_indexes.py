@@ -1,0 +1,31 @@
+"""An index that lies in the memory of a column keeps its values when that column is written."""
+
+import pandas
+import pytest
+from beside import CRASH, MOVE, check_beside_plain
+
+pytestmark = pytest.mark.skipif(pandas.__version__ < "3", reason="older versions write through to the index")
+
+COLUMNS = """import pandas as pd
+def frames():
+    times = pd.date_range('2020', periods=3)
+    columns = [3, 1, 2], list('cab'), pd.Categorical(list('cab')), pd.array([3, 1, 2]), times, times.tz_localize('UTC'), times.to_period()
+    return [pd.DataFrame({'a': it}).copy() for it in (*columns, pd.interval_range(0, 3))]"""
+
+
+@pytest.mark.parametrize("change", [MOVE, CRASH])
+def test_a_write_leaves_the_index_alone(change):
+    making = """
+own, apart, header = frames(), frames(), pd.DataFrame([['x', 'y'], [1, 2]])
+for it in own: it.index = it['a']
+pairs = [(it, pd.Index(it['a'])) for it in apart]
+header.columns = header.iloc[0]
+numbers = pd.Series([1, 2, 3]); classes = [numbers, pd.Categorical([1], categories=numbers)]
+days = pd.date_range('2020', periods=3); both = pd.Series(days, index=days)"""
+    writing = "for it in (*own, *apart, header): it.iloc[0, 0] = it.iloc[-1, 0]\nnumbers[0] = 9; both.iloc[0] = days[2]"
+    check_beside_plain([COLUMNS, making, change, writing, "print(own, pairs, header, classes, both)"])
+
+
+def test_it_holds_for_many_frames():
+    making = "many = [pd.DataFrame({'a': [n, 5, 1]}) for n in range(1200)]\nfor it in many: it.index = it['a']"
+    check_beside_plain([COLUMNS, making, CRASH, "many[700].iloc[0, 0] = -1; print(many[700])"])
