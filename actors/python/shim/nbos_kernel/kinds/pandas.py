@@ -106,7 +106,7 @@ class Index(Kind):
 
     def sharing(self, cls: type) -> Sharing:
         """Only its names can change. Before copy-on-write every frame made from another one has the same."""
-        return Sharing.OBJECT if copy_on_write() else Sharing.NOTHING
+        return Sharing.OBJECT if copy_on_write() else Sharing.PARTS
 
     def state(self, index: Any, digest: Callable[[Any], bytes]) -> Any:
         """The levels of a `MultiIndex` travel from its cache."""
@@ -157,9 +157,12 @@ class OlderIndex(Kind):
 
     types = ("pandas.core.indexes.base.Index",)
 
-    def children(self, index: Any) -> Iterable[Any]:
-        """What is in it cannot change, but for objects."""
-        return tuple(index) if index.dtype == object and index.nlevels == 1 else ()
+    def walk(self, walker: Walker, index: Any) -> None:
+        """Only objects in it can change. Many of them travel as those of a column do, or each look would pickle them."""
+        own = vars(index)
+        if type(values := own.get("_data")) is numpy.ndarray and values.dtype == object:
+            _walk_values(walker, values) if len(values) >= MANY else walker.elements(values.tolist())
+        walker.push(*own.get("_levels", ()))
 
 
 class Column(Kind):
@@ -231,6 +234,25 @@ class CustomOffset(Shown):
         # All three constructors take the calendar in fifth place.
         reduced = cls, tuple(offset.calendar if at == 4 and it is None else it for at, it in enumerate(arguments))
         return instances.made_by_base(offset, reduced) if is_notebook_class(cls) else reduced
+
+
+class Grouper(Kind):
+    """Its cached `groups` have an index for each key, and are made again from its codes. Each cell that uses the frame would walk them."""
+
+    types = ("pandas.core.groupby.ops.BaseGrouper", "pandas.core.groupby.grouper.Grouping")
+
+    def children(self, grouper: Any) -> Iterable[Any]:
+        own = self.state(grouper)
+        return *own.pop("_cache").values(), *own.values()
+
+    def state(self, grouper: Any, digest: Any = None) -> Any:
+        return vars(grouper) | {"_cache": {name: it for name, it in vars(grouper).get("_cache", {}).items() if name != "groups"}}
+
+    def reduce(self, pickler: StatePickler, grouper: Any) -> Any:
+        return bare, (type(grouper),), self.state(grouper)
+
+    def digest(self, grouper: Any) -> Found:
+        return type(grouper).__name__, attributes(grouper, _CACHES)
 
 
 # The parts of a frame.

@@ -24,7 +24,8 @@ _BY_TEXT = frozenset({"setattr", "__setattr__", "__dict__", "vars", "__getstate_
 def of(obj: Any, but: Container[str] = ()) -> dict[str, Any]:
     """The attributes that no code of the library's class sets. Private ones count only in a derived class."""
     cls: Any = type(obj)
-    own = [it for it in (instances.attributes_of(obj) or {}).items() if type(it[0]) is str and (it[0][:1] != "_" or is_made_here(cls))]
+    hidden = () if is_made_here(cls) else "_"
+    own = [it for it in (instances.attributes_of(obj) or {}).items() if type(it[0]) is str and not it[0].startswith(hidden)]
     return {name: value for name, value in own if name not in but and name not in _names(cls)}
 
 
