@@ -40,8 +40,8 @@ _PARTS = "artist.Artist markers.MarkerStyle path.Path".split()
 _HOLDERS = "markers markers.MarkerStyle path.Path transforms.IdentityTransform".split()
 # The table that was loaded last for each place, because a figure may load before its style or its colour map.
 _LOADED: dict[tuple[str, str], Any] = {}
-# The compiled part of a renderer does not tell its dots per inch.
-_RESOLUTIONS: weakref.WeakKeyDictionary[Any, float] = weakref.WeakKeyDictionary()
+# The renderers, by the identities of their compiled parts, which do not tell their dots per inch.
+_RENDERERS: weakref.WeakValueDictionary[int, Any] = weakref.WeakValueDictionary()
 
 
 class Part(Kind):
@@ -106,7 +106,7 @@ class Renderer(Kind):
     types = ("matplotlib.backends.backend_agg.RendererAgg",)
 
     def children(self, renderer: Any) -> Any:
-        _RESOLUTIONS[renderer._renderer] = renderer.dpi
+        _RENDERERS[id(renderer._renderer)] = renderer
         return (renderer._renderer,)
 
     def reduce(self, pickler: StatePickler, renderer: Any) -> Any:
@@ -123,7 +123,8 @@ class Pixels(Recent):
     def reduce(self, pickler: StatePickler, pixels: Any) -> Any:
         height, width, _ = memoryview(pixels).shape or ()
         # Only a renderer draws, so the resolution of pixels that have outlived theirs does not matter.
-        return type(pixels), (width, height, _RESOLUTIONS.get(pixels, 100)), pickle.PickleBuffer(pixels), None, None, set_pixels
+        dpi = getattr(_RENDERERS.get(id(pixels)), "dpi", 100)
+        return type(pixels), (width, height, dpi), pickle.PickleBuffer(pixels), None, None, set_pixels
 
     def digest(self, pixels: Any) -> Found:
         return f"pixels {memoryview(pixels).shape} {hash_of(memoryview(pixels).cast('B'))}", []

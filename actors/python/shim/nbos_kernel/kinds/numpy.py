@@ -419,7 +419,7 @@ def _cut(array: Any, root: Any) -> bool:
 
 
 def _bounds(array: Any) -> tuple[int, int]:
-    bounds: tuple[int, int] = numpy.lib.array_utils.byte_bounds(array)
+    bounds: tuple[int, int] = getattr(numpy.lib, "array_utils", numpy).byte_bounds(array)
     return bounds
 
 

@@ -50,7 +50,7 @@ class Numpy(Library):
 
         kept = [it for it in value if type(it[2]) is not Placeholder]
         shown = {**self._SHOWN, **{k: dict(v) if k == "formatter" else v for kind, k, v in kept if kind == "shown"}}
-        numpy.set_printoptions(**shown)
+        numpy.set_printoptions(**{name: it for name, it in shown.items() if name in numpy.get_printoptions()})
         numpy.seterr(**{**self._ERRORS, **{k: v for kind, k, v in kept if kind == "errors"}})
         found = {kind: v for kind, _, v in kept}
         if "numpy.ma" in sys.modules:

@@ -100,8 +100,8 @@ class Torch(Switches):
             core._get_cudnn_benchmark(),
             core._get_cudnn_deterministic(),
             core._get_warnAlways(),
-            torch.is_autocast_enabled("cpu"),
-            torch.get_autocast_dtype("cpu"),
+            _autocast(torch, "is_autocast{}_enabled", "cpu"),
+            _autocast(torch, "get_autocast{}_dtype", "cpu"),
             torch.is_inference_mode_enabled(),
             list(vars(torch._tensor_str.PRINT_OPTS).values()),
         )
@@ -127,7 +127,7 @@ class Torch(Switches):
         self._started = True
         shown = torch._tensor_str.PRINT_OPTS
         fields = ("precision", "threshold", "edgeitems", "linewidth", "sci_mode")
-        self._of_gpus = _of_gpus(torch)
+        self._of_gpus, of_cpu = _of_gpus(torch), _of_autocast(torch, "cpu")
         self.table = (
             ("default dtype", lambda: str(torch.get_default_dtype()), lambda it: torch.set_default_dtype(_named(torch, it))),
             ("default device", lambda: _default_device(torch), lambda it: torch.set_default_device(it if it != "cpu" else None)),
@@ -157,8 +157,8 @@ class Torch(Switches):
             ("warn always", torch.is_warn_always_enabled, torch.set_warn_always),
             (
                 "autocast",
-                lambda: (torch.is_autocast_enabled("cpu"), str(torch.get_autocast_dtype("cpu"))),
-                lambda it: (torch.set_autocast_enabled("cpu", it[0]), torch.set_autocast_dtype("cpu", _named(torch, it[1]))),
+                lambda: tuple(get() for _, get, _ in of_cpu),
+                lambda it: [put(value) for (*_, put), value in zip(of_cpu, it)],
             ),
             ("inference", torch.is_inference_mode_enabled, self._infer),
             ("shown", lambda: tuple(getattr(shown, name) for name in fields), lambda it: _set_all(shown, fields, it)),
@@ -206,9 +206,25 @@ def _of_gpus(torch: Any) -> list[Row]:
         *(flag(f"_get_{name}", f"_set_{name}") for name in _FLAGS),
         *(flag(f"_get_{name}_sdp_enabled", f"_set_sdp_use_{name}") for name in _ATTENTION),
         *(precision(*it) for it in _PRECISIONS),
-        _row("autocast on GPUs", lambda: torch.is_autocast_enabled("cuda"), lambda it: torch.set_autocast_enabled("cuda", it)),
-        _row("its type", lambda: str(torch.get_autocast_dtype("cuda")), lambda it: torch.set_autocast_dtype("cuda", _named(torch, it))),
+        *_of_autocast(torch, "cuda"),
     ]
+
+
+def _of_autocast(torch: Any, device: str) -> list[Row]:
+    def call(name: str, *arguments: Any) -> Any:
+        return _autocast(torch, name, device, *arguments)
+
+    return [
+        _row("autocast on GPUs", lambda: call("is_autocast{}_enabled"), lambda it: call("set_autocast{}_enabled", it)),
+        _row("its type", lambda: str(call("get_autocast{}_dtype")), lambda it: call("set_autocast{}_dtype", _named(torch, it))),
+    ]
+
+
+def _autocast(torch: Any, name: str, device: str, *arguments: Any) -> Any:
+    """Before torch 2.4 the device is a part of the function's name."""
+    if hasattr(torch, "get_autocast_dtype"):
+        return getattr(torch, name.format(""))(device, *arguments)
+    return getattr(torch, name.format("_cpu" if device == "cpu" else "_gpu" * name.endswith("dtype")))(*arguments)
 
 
 def _row(name: str, get: Ask, put: Put) -> Row:
