@@ -10,7 +10,7 @@ from nbos_kernel.compat.library import Library
 LIBRARY = Library(
     "numpy",
     checked={"numpy.random.mtrand": "_rand", "numpy._core._ufunc_config": "_extobj_contextvar _make_extobj"},
-    unchecked="_use_unicode _mmap",
+    unchecked="_bit_generator _seed_seq _use_unicode _mmap",
     files="kinds/numpy_memory.py",
 )
 
@@ -18,6 +18,11 @@ LIBRARY = Library(
 def global_generator() -> Any:
     """None as long as ``numpy.random`` is not loaded."""
     return getattr(sys.modules.get("numpy.random.mtrand"), "_rand", None)
+
+
+def source_of(generator: Any) -> Any:
+    """The argument of its constructor: the source of bits for a generator, and the seed for such a source."""
+    return generator._bit_generator if hasattr(generator, "_bit_generator") else generator._seed_seq
 
 
 def error_variable() -> Any:

@@ -189,10 +189,11 @@ class StatePickler(cloudpickle_package.Pickler):
             self._shapes[cls] = shape
             return self._instance(obj, shape)
         # None of the above can hold for another instance.
-        self._plain[cls] = StatePickler._derived if additions.is_derived(cls) else StatePickler.ordinary
+        self._plain[cls] = StatePickler.derived if additions.is_derived(cls) else StatePickler.ordinary
         return self._plain[cls](self, obj)
 
-    def _derived(self, obj: Any) -> Any:
+    def derived(self, obj: Any) -> Any:
+        """As `ordinary`, for a class that has inherited the hooks of a library."""
         if additions.loses_class(type(obj), reduced := self.ordinary(obj)):
             return self.pin(obj, "the pickle hook of its base class would give it another class")
         return additions.with_slots(obj, additions.with_them(obj, reduced))

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy
 
+from nbos_kernel.compat import numpy as compat
 from nbos_kernel.internal.objects import layouts
 from nbos_kernel.internal.project.identity import DESCRIPTORS
 from nbos_kernel.internal.settings.opened import OPENED
@@ -237,6 +238,8 @@ class Polynomial(Kind):
 
 # Generators of random numbers.
 
+_HAS_WHOLE_HOOKS = not numpy.__version__.startswith("1.")
+
 
 class Random(Kind):
     """Compiled code that draws numbers and runs nothing else."""
@@ -268,7 +271,22 @@ class Twister(BitGenerator):
 
     def reduce(self, pickler: StatePickler, generator: Any) -> Any:
         """The one behind ``numpy.random``'s functions is every process's own, unless the notebook put another one there."""
-        return (arrays.global_bit_generator, ()) if generator is numpy.random.get_bit_generator() else pickler.ordinary(generator)
+        return (arrays.global_bit_generator, ()) if generator is numpy.random.get_bit_generator() else self._copy(pickler, generator)
+
+    def _copy(self, pickler: StatePickler, generator: Any) -> Any:
+        return pickler.ordinary(generator) if _HAS_WHOLE_HOOKS else OlderGenerator().reduce(pickler, generator)
+
+
+class OlderGenerator(Kind):
+    """The hooks of numpy 1 give each generator a source of its own, and that source a new seed for `spawn`."""
+
+    types = () if _HAS_WHOLE_HOOKS else (*Generator.types, *BitGenerator.types)
+
+    def reduce(self, pickler: StatePickler, generator: Any) -> Any:
+        cls = type(generator)
+        if not cls.__module__.startswith("numpy."):
+            return pickler.derived(generator)
+        return pickler.singleton(generator) or (cls, (compat.source_of(generator),), generator.__getstate__())
 
 
 # Iterators over arrays.

@@ -277,11 +277,12 @@ def borrow(lender: Any, cls: Any, offset: int, shape: Any, strides: Any, dtype: 
         return _over(tensor_bytes(lender), cls, offset, shape, strides, dtype, writeable)
     if type(lender) is bytes and writeable:  # only older state has this
         lender = bytearray(lender)
-    made = _over(lender, cls, offset, shape, strides, dtype, writeable)
-    if not held or not made.size or not dtype.itemsize:
-        return made
+    # Some lenders of several axes, such as the pixels of matplotlib before 3.10, are refused by the constructor of arrays.
+    if not (held or memoryview(lender).ndim > 1) or 0 in shape or not dtype.itemsize:
+        return _over(lender, cls, offset, shape, strides, dtype, writeable)
+    made = _over(numpy.frombuffer(lender, "u1"), cls, offset, shape, strides, dtype, writeable)
     if cls is not None or not made.flags.c_contiguous:
-        return _over(numpy.frombuffer(lender, "u1"), cls, offset, shape, strides, dtype, writeable)
+        return made
     made = numpy.frombuffer(lender, dtype, made.size, offset)
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # a view of it would have another base

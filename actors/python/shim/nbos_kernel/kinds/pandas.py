@@ -114,7 +114,7 @@ class Index(Kind):
 
     def reduce(self, pickler: StatePickler, index: Any) -> Any:
         """An index can lie in the memory of a column. pandas copies that column before a write only if it counts the index."""
-        reduced = pickler.whole(index) if _is_of_pandas(type(index)) else additions.with_them(index, pickler.ordinary(index))
+        reduced = pickler.whole(index) if _is_of_pandas(type(index)) else pickler.derived(index)
         references = vars(index).get("_references")
         if references is None or reduced[0] is pinned or not copy_on_write() or Context.has_older_nodes:
             return reduced
@@ -162,7 +162,8 @@ class OlderIndex(Kind):
         own = vars(index)
         if type(values := own.get("_data")) is numpy.ndarray and values.dtype == object:
             _walk_values(walker, values) if len(values) >= MANY else walker.elements(values.tolist())
-        walker.push(*own.get("_levels", ()))
+        walker.push(*own.get("_levels", ()), *additions.of(index).values())
+        walker.has_class(type(index))
 
 
 class Column(Kind):

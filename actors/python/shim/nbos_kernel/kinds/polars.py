@@ -44,7 +44,10 @@ class Column(Kind):
             return _with_order(column, functools.partial(polars.concat, rechunk=False), column.get_chunks())
         if not _HAS_ARROW or len(column) < _MANY_ROWS or len(vars(column)) > 1 or item not in _AS_ARROW:
             return pickler.whole(column)
-        data = importlib.import_module("pyarrow").chunked_array(column)
+        try:
+            data = importlib.import_module("pyarrow").chunked_array(column)
+        except (OSError, TypeError, ImportError):  # older versions of the two disagree about some types
+            return pickler.whole(column)
         # A slice has the buffers of its whole column. The estimate leaves out the 16 bytes that point to each text.
         if data.get_total_buffer_size() > 2 * (column.estimated_size() + 16 * len(column)):
             return pickler.whole(column)

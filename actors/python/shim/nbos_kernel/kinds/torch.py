@@ -271,9 +271,15 @@ class Generator(Kind):
 
     def reduce(self, pickler: StatePickler, generator: Any) -> Any:
         if generator.device.type != "cuda":
-            return pickler.singleton(generator) or pickler.ordinary(generator)
+            return pickler.singleton(generator) or self._copy(pickler, generator)
         is_default = any(generator is it for it in torch.cuda.default_generators)
-        return _on_a_gpu((tensors.default_generator, (generator.device.index,)) if is_default else pickler.ordinary(generator), None)
+        return _on_a_gpu((tensors.default_generator, (generator.device.index,)) if is_default else self._copy(pickler, generator), None)
+
+    def _copy(self, pickler: StatePickler, generator: Any) -> Any:
+        """It has no hook before torch 2.4."""
+        if hasattr(generator, "__setstate__"):
+            return pickler.ordinary(generator)
+        return torch.Generator, (generator.device,), generator.get_state(), None, None, torch.Generator.set_state
 
     def state(self, generator: Any, digest: Callable[[Any], bytes]) -> Any:
         """Its reduce value has a new tensor each time, whose address would break the seal."""

@@ -71,10 +71,23 @@ def _is_freed(step: Any) -> bool:
         for name in _saved_by(step.__class__):
             saved = getattr(step, "_raw_saved_" + name)
             # A value that is there is not unpacked: that may run a hook, which computes it again.
-            if getattr(saved, "data", saved) is None and saved.unpack_hook is None:
+            if type(saved) is not tuple and _is_empty(saved):
                 getattr(step, "_saved_" + name)
     except RuntimeError:
         return True
+    return False
+
+
+def _is_empty(saved: Any) -> bool:
+    if hasattr(type(saved), "unpack_hook"):
+        return saved.data is None and saved.unpack_hook is None
+    from nbos_kernel.internal.kinds import torch_structs
+
+    try:
+        if torch_structs.is_without_tensor(saved):
+            saved.register_hooks(id, id)  # torch refuses this, and names the reason
+    except RuntimeError as error:
+        return "freed" in str(error)
     return False
 
 

@@ -52,6 +52,6 @@ def libraries() -> list[Setting]:
             "scipy.special",
             get=lambda it: it.geterr(),
             put=lambda it, options: it.seterr(**options),
-            defaults=lambda it: {**dict.fromkeys(it.geterr(), "ignore"), "memory": "raise"},
+            defaults=lambda it: {name: "raise" if name == "memory" else "ignore" for name in it.geterr()},
         ),
     ]

@@ -6,8 +6,10 @@ Their layout is no part of any interface, so it is checked first. With another l
 from __future__ import annotations
 
 import ctypes
+import functools
 import sys
-from typing import Any
+from contextlib import suppress
+from typing import Any, NamedTuple
 
 import numpy
 import torch
@@ -62,22 +64,62 @@ def of_step(tensor: Any) -> tuple[int, ...]:
 
 def has_own_memory(storage: Any) -> bool:
     """A storage that `numpy()` has lent is as fixed in size as one that borrows."""
-    return bool(storage.resizable()) or (IS_KNOWN and _words(storage._cdata, _STORAGE)[3] == _FREES_OWN)
+    return bool(storage.resizable()) or (_DELETERS is not None and _words(storage._cdata, _STORAGE)[_DELETERS.at] == _DELETERS.of_own)
 
 
 def lender_of(storage: Any) -> Any:
     """The array that `from_numpy` has made this storage of, or None."""
-    if not IS_KNOWN or (words := _words(storage._cdata, _STORAGE))[3] != _CALLS_FUNCTION:
+    if (known := _DELETERS) is None or (words := _words(storage._cdata, _STORAGE))[known.at] != known.of_borrowed:
         return None
-    context = _words(words[4], _CONTEXT)
-    lender = ctypes.cast(context[1], ctypes.py_object).value if context[3:] == _RELEASES_ARRAY else None
+    address, _, *functions = _words(words[known.at + 1], _CONTEXT)[known.array_at :][:4]
+    lender = ctypes.cast(address, ctypes.py_object).value if functions == known.of_array else None
     return lender if issubclass(type(lender), numpy.ndarray) else None
 
 
-def _probe() -> tuple[int, int, list[int]] | None:
-    """The deleters of own and of borrowed memory, and the functions that release an array. None for another layout."""
-    if sys.platform != "linux" or torch.Tensor.__base__.__basicsize__ != _OBJECT:
+def is_without_tensor(saved: Any) -> bool:
+    """Whether a saved value of a step was freed, was given to a hook, or was never needed. An older torch does not say so itself."""
+    return _tensor_in(saved) == _no_tensor()
+
+
+def _tensor_in(saved: Any) -> int:
+    return _words(_words(id(saved) + _HEAD, 8)[0], 8)[0]
+
+
+@functools.cache
+def _no_tensor() -> int | None:
+    """A product saves only the factor that needs no gradient."""
+    with without_overrides(), torch._C._DisableTorchDispatch(), torch.inference_mode(False), torch.enable_grad():
+        factor = torch.ones(1, device="cpu")
+        step = (factor.clone().requires_grad_() * factor).grad_fn
+    return _tensor_in(step._raw_saved_self) if _tensor_in(step._raw_saved_other) == factor._cdata else None
+
+
+class _Deleters(NamedTuple):
+    """A storage has the address of its memory, a deleter and its context, in a place that depends on the version."""
+
+    at: int
+    of_own: int
+    of_borrowed: int
+    # The place of the array in the context, and the functions that release it.
+    array_at: int
+    of_array: list[int]
+
+
+def _find_deleters() -> _Deleters | None:
+    array = numpy.ones(3)
+    storages = torch.ones(1, device="cpu").untyped_storage(), torch.from_numpy(array).untyped_storage()
+    own, borrowed = (_words(it._cdata, _STORAGE) for it in storages)
+    at = borrowed.index(array.ctypes.data) + 1
+    if sys.platform != "linux" or own[at + 1] != storages[0].data_ptr():  # own memory is its own context
         return None
+    context = _words(borrowed[at + 1], _CONTEXT)
+    array_at = context.index(id(array), 0, 2)
+    return _Deleters(at, own[at], borrowed[at], array_at, context[array_at + 2 :][:2])
+
+
+def _has_known_layout() -> bool:
+    if _DELETERS is None or torch.Tensor.__base__.__basicsize__ != _OBJECT:
+        return False
     array, leaf = numpy.ones((3, 7)), torch.ones(1, dtype=torch.float32, device="cpu", requires_grad=True)
     view = torch.from_numpy(array)[1:]
     # The objects of the base and of the storage have to live on without a reference from Python.
@@ -86,20 +128,17 @@ def _probe() -> tuple[int, int, list[int]] | None:
     found = _words(id(view), _OBJECT)[2], own[2], _words(base[1], _TENSOR)[3:7:3], own[6:10], own[13:15], own[18:20], of_memory[2:11:4]
     wanted = view._cdata, storage[1], [0, base[0]], [id(view), 2, 2, 7], [7, 1], [7, 14], [array.ctypes.data, array.nbytes, storage[0]]
     if found != wanted or own[21] != torch._C._dispatch_keys(view).raw_repr() or not own[3] or _words(own[3], _VIEW_META)[-1] != base[1]:
-        return None
-    meta, context = _words(leaf._cdata, _TENSOR)[3], _words(of_memory[4], _CONTEXT)
+        return False
+    meta = _words(leaf._cdata, _TENSOR)[3]
     before = _words(meta, _META)
     leaf.requires_grad, leaf.grad = False, leaf.detach()
     after = _words(meta, _META)
-    if after[5:7] != [leaf.grad._cdata, 0] or before[-1] == after[-1] or context[1] != id(array):
-        return None
-    return _words(leaf.untyped_storage()._cdata, _STORAGE)[3], of_memory[3], context[3:]
+    return after[5:7] == [leaf.grad._cdata, 0] and before[-1] != after[-1]
 
 
+_DELETERS: _Deleters | None = None
+IS_KNOWN = False
 with without_overrides(), torch._C._DisableTorchDispatch(), torch.inference_mode(False):
-    try:
-        _FOUND = _probe()
-    except (AttributeError, RuntimeError):  # a torch may not know this numpy
-        _FOUND = None
-IS_KNOWN = _FOUND is not None
-_FREES_OWN, _CALLS_FUNCTION, _RELEASES_ARRAY = _FOUND or (0, 0, [])
+    with suppress(AttributeError, RuntimeError, ValueError):  # a torch may not know this numpy
+        _DELETERS = _find_deleters()
+        IS_KNOWN = _has_known_layout()
