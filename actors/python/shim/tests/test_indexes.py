@@ -1,10 +1,13 @@
-"""An index that lies in the memory of a column keeps its values when that column is written."""
+"""Indexes of pandas keep their values, and cost a cell little."""
 
 import pandas
 import pytest
 from beside import CRASH, MOVE, check_beside_plain
+from test_reading import session  # noqa: F401
 
-pytestmark = pytest.mark.skipif(pandas.__version__ < "3", reason="older versions write through to the index")
+# ruff: noqa: F811 - the fixture is imported
+
+copies_on_write = pytest.mark.skipif(pandas.__version__ < "3", reason="older versions write through to the index")
 
 COLUMNS = """import pandas as pd
 def frames():
@@ -13,6 +16,7 @@ def frames():
     return [pd.DataFrame({'a': it}).copy() for it in (*columns, pd.interval_range(0, 3))]"""
 
 
+@copies_on_write
 @pytest.mark.parametrize("change", [MOVE, CRASH])
 def test_a_write_leaves_the_index_alone(change):
     making = """
@@ -26,6 +30,20 @@ days = pd.date_range('2020', periods=3); both = pd.Series(days, index=days)"""
     check_beside_plain([COLUMNS, making, change, writing, "print(own, pairs, header, classes, both)"])
 
 
+@copies_on_write
 def test_it_holds_for_many_frames():
     making = "many = [pd.DataFrame({'a': [n, 5, 1]}) for n in range(1200)]\nfor it in many: it.index = it['a']"
     check_beside_plain([COLUMNS, making, CRASH, "many[700].iloc[0, 0] = -1; print(many[700])"])
+
+
+def test_a_result_does_not_send_its_index_of_objects_again(session):
+    session.run("import pandas as pd; one = pd.Series(False, pd.Index([f'key {n}' for n in range(100_000)], object))")
+    session.reads("other = ~one", most=200_000)
+    assert session.after_a_crash("bool(other['key 99999'])") == "True"
+
+
+def test_the_cached_groups_of_a_frame_are_made_again(session):
+    session.run("import pandas as pd; df = pd.DataFrame({'k': range(3000)}); by = df.groupby('k'); by.size();")
+    session.reads("print(len(by.groups))", most=150_000)
+    session.reads("df['v'] = True", most=150_000)
+    assert session.after_a_crash("by.groups[7].tolist(), len(by.v.sum())") == "([7], 3000)"

@@ -85,8 +85,9 @@ class TorchState:
         self._note_start()
 
     def _note_start(self) -> None:
-        if not self._rest.started_with and _is_started():
-            self._rest = self._rest._replace(started_with=(VISIBLE.chosen,))
+        if _is_started():
+            sys.modules["torch.cuda"].device_count()  # an older torch reads the variable at the first question, and keeps that answer
+            self._rest = self._rest._replace(started_with=self._rest.started_with or (VISIBLE.chosen,))
 
     def _queued(self) -> tuple[Call, ...]:
         """Of calls of one function for one GPU only the last one counts."""

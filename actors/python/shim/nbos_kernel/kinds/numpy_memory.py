@@ -266,6 +266,8 @@ def bytes_for_now(storage: Any) -> Any:
     """The same, for an array that is let go of at once: torch then does not take the memory for one that can never be moved again."""
     if storage.device.type != "cpu" or (storage.nbytes() and not storage.data_ptr()):
         raise ValueError("its storage has no memory on this host")
+    if not storage.nbytes():
+        return numpy.empty(0, "u1")  # an older numpy takes the address zero for a sign to convert the object itself
     interface = {"version": 3, "typestr": "|u1", "shape": (storage.nbytes(),), "data": (storage.data_ptr(), False)}
     return numpy.asarray(SimpleNamespace(__array_interface__=interface, storage=storage))
 
