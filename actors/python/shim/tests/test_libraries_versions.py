@@ -12,7 +12,7 @@ CASES = {
     ),
     "view with gaps": ("import numpy as np; part = np.arange(4e6).reshape(2000, 2000)[:9, ::2]", "part += 1; part.sum()"),
     "generators of numpy": (
-        "import numpy as np; one = np.random.default_rng(1); one.spawn(1); other = np.random.RandomState(one.bit_generator); other.randn()\n"
+        "import numpy as np; one = np.random.default_rng(1); one.spawn(1); other = np.random.RandomState(one.bit_generator)\n"
         "np.random.seed(1); usual, own = np.random.mtrand._rand, np.random.RandomState(2); draw = one.random",
         "draw(), other.randn(), one.random(), one.spawn(1)[0].random(), usual.rand(), np.random.rand(), own.randn()",
     ),

@@ -121,3 +121,12 @@ def test_memory_that_processes_share_stays_shared():
     shared = "x[0].share_memory_(); x[1].share_memory_(); x[2] = x[2].share_memory_().numpy()"
     written = "if not (pid := os.fork()): [it.__iadd__(1) for it in x[:4]]; os._exit(0)\nos.waitpid(pid, 0); print(x[:4])"
     check_beside_plain([made, shared, CRASH, written, MOVE, written])
+
+
+@pytest.mark.heavy
+def test_bases_and_storages_without_a_name_come_and_go():
+    """An older torch hands their objects back and forth between C++ and Python."""
+    making = "import gc, torch; x = [*torch.arange(6e4).reshape(3000, 20).clone(), *(it.detach() for it in torch.ones(3000, 20))]"
+    using = "gc.collect(); x[5]._base.add_(1); x[-1].untyped_storage()[0] += 1; print(x[7][0], x[3000][0].item())"
+    naming, dropping = "held = x[0]._base, x[-1].untyped_storage()", "del x; gc.collect(); held[0].sum(), held[1][0]"
+    check_beside_plain([making, using, making, naming, using, dropping, making, using, CRASH, using, naming, MOVE, dropping])

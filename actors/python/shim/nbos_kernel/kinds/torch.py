@@ -276,7 +276,7 @@ class Generator(Kind):
         return _on_a_gpu((tensors.default_generator, (generator.device.index,)) if is_default else self._copy(pickler, generator), None)
 
     def _copy(self, pickler: StatePickler, generator: Any) -> Any:
-        """It has no hook before torch 2.4."""
+        """An older torch has no hook for it."""
         if hasattr(generator, "__setstate__"):
             return pickler.ordinary(generator)
         return torch.Generator, (generator.device,), generator.get_state(), None, None, torch.Generator.set_state

@@ -25,7 +25,7 @@ class Context(Kind):
     types = ("torch._dynamo.eval_frame.OptimizeContext",)
 
     def stays(self, context: Any) -> str | None:
-        return None if hasattr(context, "_dynamic") else "torch before 2.4 does not show the options of a compiled function"
+        return None if hasattr(context, "_dynamic") else "this version of torch does not show the options of a compiled function"
 
     def children(self, context: Any) -> Any:
         return _options(context).values()
@@ -38,7 +38,7 @@ class Context(Kind):
 
 
 class Function(Kind):
-    types = ("torch._dynamo.eval_frame." + ("compile_wrapper()" if torch.__version__ >= "2.8" else "_fn()"),)
+    types = ("torch._dynamo.eval_frame.compile_wrapper()", *(["torch._dynamo.eval_frame._fn()"] if torch.__version__ < "2.8" else []))
 
     def children(self, function: Any) -> Any:
         return *_source(function), *_own(function).values()

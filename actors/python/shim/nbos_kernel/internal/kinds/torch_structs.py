@@ -1,6 +1,6 @@
 """Reads torch's structures in C++, which say whose memory a storage has, and are the witnesses of a tensor's description.
 
-Their layout is no part of any interface, so it is checked first. With another layout tensors only take longer.
+Their layout is no part of any interface, so it is measured and checked first. With an unknown one tensors only take longer.
 """
 
 from __future__ import annotations
@@ -16,8 +16,10 @@ import torch
 
 from nbos_kernel.compat.torch import without_overrides
 
-# The bytes of a `THPVariable`, a `TensorImpl`, a `StorageImpl`, an `AutogradMeta`, that of a view up to its base, and a deleter's context.
-_OBJECT, _TENSOR, _STORAGE, _META, _VIEW_META, _CONTEXT = 40, 176, 88, 136, 192, 40
+# The bytes of a `THPVariable`, a `StorageImpl` and a deleter's context.
+_OBJECT, _STORAGE, _CONTEXT = torch.Tensor.__base__.__basicsize__, 88, 40
+# A field is looked for among so many words.
+_MOST_WORDS = 32
 # A step of a history has its serial number within so many bytes.
 _STEP = 32
 # Objects of Python and of torch begin with so many bytes, among them their count of references.
@@ -58,7 +60,7 @@ def of_part(tensor: Any, storage: Any) -> tuple[int, ...]:
 def of_step(tensor: Any) -> tuple[int, ...]:
     """The last step of a history begins with its class and its serial number. Its hooks lie in a dictionary of the tensor."""
     hooks = tensor._backward_hooks
-    step = _words(_words(tensor._cdata, _TENSOR)[3], _META)[6]
+    step = _words(_words(tensor._cdata, _TENSOR)[3], _META)[_GRAD_AT + 1]
     return (step, _STEP) if hooks is None else (step, _STEP, id(hooks) + _HEAD, 8)
 
 
@@ -117,28 +119,44 @@ def _find_deleters() -> _Deleters | None:
     return _Deleters(at, own[at], borrowed[at], array_at, context[array_at + 2 :][:2])
 
 
-def _has_known_layout() -> bool:
-    if _DELETERS is None or torch.Tensor.__base__.__basicsize__ != _OBJECT:
-        return False
-    array, leaf = numpy.ones((3, 7)), torch.ones(1, dtype=torch.float32, device="cpu", requires_grad=True)
-    view = torch.from_numpy(array)[1:]
-    # The objects of the base and of the storage have to live on without a reference from Python.
-    base, storage = ((id(it), it._cdata) for it in (view._base, view.untyped_storage()))
-    own, of_memory = _words(view._cdata, _TENSOR), _words(storage[1], _STORAGE)
-    found = _words(id(view), _OBJECT)[2], own[2], _words(base[1], _TENSOR)[3:7:3], own[6:10], own[13:15], own[18:20], of_memory[2:11:4]
-    wanted = view._cdata, storage[1], [0, base[0]], [id(view), 2, 2, 7], [7, 1], [7, 14], [array.ctypes.data, array.nbytes, storage[0]]
-    if found != wanted or own[21] != torch._C._dispatch_keys(view).raw_repr() or not own[3] or _words(own[3], _VIEW_META)[-1] != base[1]:
-        return False
-    meta = _words(leaf._cdata, _TENSOR)[3]
-    before = _words(meta, _META)
-    leaf.requires_grad, leaf.grad = False, leaf.detach()
-    after = _words(meta, _META)
-    return after[5:7] == [leaf.grad._cdata, 0] and before[-1] != after[-1]
+def _up_to(address: int, word: int) -> list[int]:
+    """The words of a structure that end with this one. Nothing behind it is read."""
+    found = (at for at in range(_MOST_WORDS if address else 0) if _words(address + 8 * at, 8) == [word])
+    return _words(address, 8 * (next(found, -1) + 1))
+
+
+def _measure() -> tuple[int, int, int, int] | None:
+    """The bytes of a `TensorImpl`, an `AutogradMeta` and that of a view up to its base, and the place of the gradient in the latter two."""
+    view = torch.from_numpy(array := numpy.ones((3, 7)))[1:]
+    # The objects of the base and of the storage have to live on without a reference from Python. An older torch marks them by a bit.
+    base, storage = ((id(it) | 1, it._cdata) for it in (view._base, view.untyped_storage()))
+    own, of_memory = _up_to(view._cdata, torch._C._dispatch_keys(view).raw_repr()), _words(storage[1], _STORAGE)
+    of_base, at = _words(base[1], 8 * len(own)), own.index(id(view))
+    found = (
+        own[2],
+        of_base[3],
+        of_base[at] | 1,
+        own[at + 1 :][:3],
+        own[at + 7 :][:2],
+        own[at + 12 :][:2],
+        of_memory[2:7:4],
+        of_memory[10] | 1,
+    )
+    wanted = storage[1], 0, base[0], [2, 2, 7], [7, 1], [7, 14], [array.ctypes.data, array.nbytes], storage[0]
+    if found != wanted or view._cdata not in _words(id(view), _OBJECT):
+        return None
+    before = _up_to(own[3], base[1])
+    view.grad, view.requires_grad = view.clone(), True
+    after = _words(own[3], 8 * len(before))
+    grad, *_, flags = (at for at, it in enumerate(after) if it != before[at])
+    return (8 * len(own), 8 * (flags + 1), 8 * len(after), grad) if after[grad:][:2] == [view.grad._cdata, 0] else None
 
 
 _DELETERS: _Deleters | None = None
-IS_KNOWN = False
+_MEASURED: tuple[int, int, int, int] | None = None
 with without_overrides(), torch._C._DisableTorchDispatch(), torch.inference_mode(False):
     with suppress(AttributeError, RuntimeError, ValueError):  # a torch may not know this numpy
         _DELETERS = _find_deleters()
-        IS_KNOWN = _has_known_layout()
+        _MEASURED = _DELETERS and _measure()
+IS_KNOWN = _MEASURED is not None
+_TENSOR, _META, _VIEW_META, _GRAD_AT = _MEASURED or (0, 0, 0, 0)
