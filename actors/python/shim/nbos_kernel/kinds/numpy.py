@@ -271,9 +271,8 @@ class Twister(BitGenerator):
 
     def reduce(self, pickler: StatePickler, generator: Any) -> Any:
         """The one behind ``numpy.random``'s functions is every process's own, unless the notebook put another one there."""
-        return (arrays.global_bit_generator, ()) if generator is numpy.random.get_bit_generator() else self._copy(pickler, generator)
-
-    def _copy(self, pickler: StatePickler, generator: Any) -> Any:
+        if generator is numpy.random.get_bit_generator():
+            return arrays.global_bit_generator, ()
         return pickler.ordinary(generator) if _HAS_WHOLE_HOOKS else OlderGenerator().reduce(pickler, generator)
 
 

@@ -161,7 +161,10 @@ class OlderIndex(Kind):
         """Only objects in it can change. Many of them travel as those of a column do, or each look would pickle them."""
         own = vars(index)
         if type(values := own.get("_data")) is numpy.ndarray and values.dtype == object:
-            _walk_values(walker, values) if len(values) >= MANY else walker.elements(values.tolist())
+            if len(values) >= MANY:
+                _walk_values(walker, values)
+            else:
+                walker.elements(values.tolist())
         walker.push(*own.get("_levels", ()), *additions.of(index).values())
         walker.has_class(type(index))
 

@@ -69,9 +69,11 @@ class Module(Kind):
 def _options(context: Any) -> dict[str, Any]:
     """The arguments of ``optimize``. Defaults are left out, because each version of torch knows other options."""
     frames, own = torch._dynamo.eval_frame, vars(context)
-    converter = inspect.unwrap(context.callback)
+    converter, backend = inspect.unwrap(context.callback), context.callback
+    while inner := getattr(backend, "_torchdynamo_orig_backend", None):
+        backend = inner
     options = {
-        "backend": getattr(frames, "innermost_backend", frames.innermost_fn)(context.callback),
+        "backend": getattr(frames, "innermost_backend", frames.innermost_fn)(backend),
         "nopython": own.get("fullgraph") or getattr(converter, "_one_graph", False) or None,
         "dynamic": context._dynamic,
         "dynamic_shapes": own.get("_dynamic_shapes"),

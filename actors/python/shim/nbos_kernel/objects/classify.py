@@ -122,6 +122,8 @@ def is_notebook_class(cls: type) -> bool:
     """True for a class that no module can give: it travels by value, under its tracker id."""
     if not cls.__flags__ & _HEAP_TYPE or id(cls) in STANDS_FOR or cls in cloudpickle.BUILTIN_TYPE_NAMES or id(cls) in ORIGINALS.names:
         return False
+    if cls.__flags__ & _IMMUTABLE_TYPE:
+        return False  # a compiled class may name no module, as the functions of Cython 3.1 do
     home = _home(cls.__module__) if isinstance(cls.__module__, str) else None
     if c_types.recipe(cls) is not None:
         return False

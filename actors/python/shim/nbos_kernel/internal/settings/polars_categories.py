@@ -3,12 +3,14 @@ labels, so the table is filled before any column is loaded."""
 
 from __future__ import annotations
 
+import bisect
 import importlib
 import io
 import sys
 from typing import Any
 
 from nbos_kernel.compat.library import is_being_imported
+from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.settings.places import Scope
 from nbos_kernel.settings.setting import Setting
@@ -32,10 +34,11 @@ class Categories(Setting):
 
     def read(self) -> bytes | None:
         polars: Any = sys.modules.get("polars")
-        if polars is None or is_being_imported(polars) or Context.has_older_nodes:
+        if is_being_imported(polars) or not is_a(getattr(polars, "Categories", None), type) or Context.has_older_nodes:
             return None
-        count = _count(polars)
-        sample = [count, *map(polars.Categories().__getitem__, range(0, count, 1 + count // _SAMPLE))] if count else [0]
+        table = polars.Categories()
+        count = 0 if _is_unused(table, 0) else bisect.bisect(range(1 << 31), False, key=lambda it: _is_unused(table, it))
+        sample = [count, *map(table.__getitem__, range(0, count, 1 + count // _SAMPLE))]
         if sample != self._sample:
             numbers = polars.int_range(count, dtype=polars.UInt32, eager=True)
             texts = getattr(numbers.cat, "to", numbers.cast)(polars.Categorical, strict=False).cast(polars.String)
@@ -47,9 +50,9 @@ class Categories(Setting):
         self._column = polars.read_ipc(io.BytesIO(value)).to_series().cast(polars.Categorical)
 
 
-def _count(polars: Any) -> int:
-    """Zero for a version that has no such table."""
+def _is_unused(table: Any, number: int) -> bool:
+    """Only newer versions tell the length of the table."""
     try:
-        return int(polars.Categories()._categories.num_cats_upper_bound())
-    except AttributeError:
-        return 0
+        return table[number] is None
+    except IndexError:
+        return True
