@@ -211,6 +211,17 @@ frame = pl.LazyFrame({'a': [1]}); queries = [frame.select(expression), frame.map
     check_beside_plain([making, MOVE, "k = 5", using, CRASH, "seen", "def scaled(x): return x * -1", MOVE, using])
 
 
+def test_a_query_of_polars_leaves_the_class_of_its_function_as_it_is() -> None:
+    needs("polars")
+    making = """import polars as pl
+class Scale:
+    k = 2
+    def __call__(self, x): return x * self.k
+frame = pl.LazyFrame({'a': [1]}); queries = [frame.select(pl.col.a.map_elements(Scale(), pl.Int64)), frame.map_batches(Scale())]"""
+    using = "[it.collect().item() for it in queries]"
+    check_beside_plain([making, "Scale.k = 7", CRASH, using, "Scale.k", making, "del Scale", CRASH, using])
+
+
 def test_options_of_polars_travel_and_its_seed_is_told_of() -> None:
     needs("polars")
     setting = "import polars as pl; pl.Config.set_thousands_separator(','); pl.Config.set_tbl_rows(2);"

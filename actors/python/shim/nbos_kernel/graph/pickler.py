@@ -127,6 +127,8 @@ class StatePickler(cloudpickle_package.Pickler):
         self._shapes: dict[type, instances.Shape] = {}
         self._reducers: dict[type, Any] = {}
         self._walked: frozenset[int] | None = None
+        # The pickle may be loaded at any later time, when its old copy of a class must not overwrite the session's.
+        self._finds_classes = False
 
     def reducer_override(self, obj: Any) -> Any:
         cls: Any = type(obj)
@@ -304,9 +306,10 @@ class StatePickler(cloudpickle_package.Pickler):
             return instances.made_by_base(obj, reduced)
         return reduced
 
-    def apart(self, obj: Any) -> bytes:
+    def apart(self, obj: Any, *, finds_classes: bool = True) -> bytes:
         """A pickle of its own, which `pickle.loads` can read in any process of the session."""
         other = StatePickler(sink := Sink(whole=True), self.namespace, self._singletons, Facts())
+        other._finds_classes = finds_classes
         other.dump(obj)
         if other.pins:
             raise pickle.PicklingError("a part of it cannot be copied")
@@ -349,6 +352,8 @@ class StatePickler(cloudpickle_package.Pickler):
             tracker_id = classes.identity(cls)
             if tracker_id in self._facts.classes:
                 return rebuild.class_by_id, (tracker_id,)
+            if self._finds_classes:
+                return rebuild.class_or, (tracker_id, self.apart(cls, finds_classes=False))
             return super().reducer_override(cls)  # nothing else brings it: it is a part of what holds it
         if cls is CodeType:
             return rebuild.singleton, ("types", "CodeType")  # cloudpickle's name for it means code of an earlier release

@@ -7,6 +7,7 @@ its arguments mean, breaks sessions that are already stored.
 from __future__ import annotations
 
 import importlib
+import pickle
 import sys
 import types
 import weakref
@@ -152,6 +153,12 @@ def _set_evaluated(func: Any, annotate: types.FunctionType, evaluated: dict[str,
 @stored("rebuild.bare")
 def bare(cls: Any) -> Any:
     return cls.__new__(cls)
+
+
+@stored("rebuild.class_or")
+def class_or(tracker_id: str, copy: bytes) -> Any:
+    found = cloudpickle.DYNAMIC_CLASS_TRACKER_BY_ID.get(tracker_id)
+    return pickle.loads(copy) if found is None else found
 
 
 @stored("rebuild.exactly")
