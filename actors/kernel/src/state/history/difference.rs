@@ -19,7 +19,7 @@ pub(crate) const CHECKOUT: &str = "@checkout";
 
 /// How the keys begin of the groups without variables that a process can take back in place: classes, IPython's own places, figures and the
 /// underscores; random generators; and records that no process holds. Of settings and of places in libraries it may not know the old values.
-const IN_PLACE: [&str; 17] = [
+const IN_PLACE: [&str; 18] = [
     IMPORTS,
     "@class:",
     "@place:ipython.",
@@ -31,6 +31,7 @@ const IN_PLACE: [&str; 17] = [
     "@torch.cuda.random",
     "@tensorflow.random",
     "@keras.names",
+    CATEGORIES,
     "@gpus",
     "@save",
     "@behind",
@@ -40,7 +41,14 @@ const IN_PLACE: [&str; 17] = [
 ];
 
 /// How the keys begin of the groups that can change when a cell only shows a value.
-const OF_OUTPUTS: [&str; 5] = ["@last", "@place:ipython.outputs", IMPORTS, OPENED, Gaps::KEY];
+const OF_OUTPUTS: [&str; 6] = [
+    "@last",
+    "@place:ipython.outputs",
+    CATEGORIES,
+    IMPORTS,
+    OPENED,
+    Gaps::KEY,
+];
 
 /// A process that goes on keeps its modules, and reports them again. An import that has changed a setting needs a new process, which
 /// loads only the point's modules and so does not make that change again.
@@ -48,6 +56,9 @@ const IMPORTS: &str = "@modules:";
 
 /// The shim's record of the files that variables have open. It changes with those files, which no checkout takes back.
 const OPENED: &str = "@opened";
+
+/// The table in which polars numbers its categories. Later entries leave the numbers of earlier ones as they are.
+const CATEGORIES: &str = "@polars.categories";
 
 const PACKAGE: &str = "@package:";
 

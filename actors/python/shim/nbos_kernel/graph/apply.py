@@ -37,6 +37,7 @@ from nbos_kernel.internal.objects.layouts import likely_sort
 from nbos_kernel.internal.objects.loading import Loaded
 from nbos_kernel.internal.settings import verdicts
 from nbos_kernel.internal.settings.opened import OPENED
+from nbos_kernel.internal.settings.polars_categories import Categories
 from nbos_kernel.kinds import generated
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import SHARED_BYTES
@@ -230,6 +231,7 @@ class Apply:
                 session.imports.undo(item)
             if item == OPENED.key:
                 OPENED.forget()
+            if item in (OPENED.key, Categories.key):
                 session.ambient_seen.pop(item, None)
             if item == history.LAST_KEY:
                 session.history.install_last(history.NO_MARKS)

@@ -33,6 +33,8 @@ class Categories(Setting):
         return False
 
     def read(self) -> bytes | None:
+        if self._column is not None:
+            return self._table  # after an undo this process may have more entries, which the next cell sends
         polars: Any = sys.modules.get("polars")
         if is_being_imported(polars) or not is_a(getattr(polars, "Categories", None), type) or Context.has_older_nodes:
             return None
@@ -48,6 +50,7 @@ class Categories(Setting):
     def write(self, value: bytes) -> None:
         polars, self._column = importlib.import_module("polars"), None
         self._column = polars.read_ipc(io.BytesIO(value)).to_series().cast(polars.Categorical)
+        self._sample, self._table = [], value
 
 
 def _is_unused(table: Any, number: int) -> bool:
