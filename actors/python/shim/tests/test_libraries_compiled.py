@@ -219,7 +219,7 @@ class Scale:
     def __call__(self, x): return x * self.k
 frame = pl.LazyFrame({'a': [1]}); queries = [frame.select(pl.col.a.map_elements(Scale(), pl.Int64)), frame.map_batches(Scale())]"""
     using = "[it.collect().item() for it in queries]"
-    check_beside_plain([making, "Scale.k = 7", CRASH, using, "Scale.k", making, "del Scale", CRASH, using])
+    check_beside_plain([making, CRASH, "Scale.k = 7", using, "Scale.k", making, "del Scale", CRASH, using])
 
 
 def test_options_of_polars_travel_and_its_seed_is_told_of() -> None:
