@@ -235,3 +235,14 @@ def test_a_donated_array_and_the_limits_of_a_type_pin_nothing() -> None:
     needs("jax")
     making = "import jax, torch; x = jax.numpy.ones(3); y = jax.jit(lambda it: it + 1, donate_argnums=0)(x); i = torch.finfo(torch.half)"
     check_beside_plain([making, MOVE, "x.is_deleted(), x.shape, x.dtype, y, i"])
+
+
+def test_a_write_below_a_table_of_many_batches_is_safe() -> None:
+    needs("pyarrow")
+    making = """import pyarrow as pa, numpy as np
+a, labels = np.arange(60_000), np.arange(2.0)
+table = pa.table({'pairs': pa.FixedSizeListArray.from_arrays(a, 2), 'label': pa.DictionaryArray.from_arrays(a[:30_000] % 2, labels)})
+batches = table.to_batches(100); table = pa.Table.from_batches(batches)"""
+    question = "table[-1:].to_pylist(), batches[-1][-1:].to_pylist(), batches[0].schema.metadata"
+    for change in ("a[-1] = 7", "labels[0] = 5", "batches[0] = batches[0].replace_schema_metadata({'k': 'v'})"):
+        check_beside_plain([making, question, f"{change}\n{question}", CRASH, question])

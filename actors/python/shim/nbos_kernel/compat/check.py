@@ -46,7 +46,12 @@ OPTIONAL = (
     ),
     Library("keras", checked={"keras.src.ops.function": "make_node_key"}, unchecked="_inbound_nodes", files="kinds/keras.py"),
     Library("joblib", checked={"joblib.parallel": "_backend"}, files="settings/libraries.py"),
-    Library("polars", checked={}, unchecked="_ldf", files="kinds/polars.py"),
+    Library(
+        "polars",
+        checked={},
+        unchecked="_df _from_pydf _from_pyexpr _from_pyseries _ldf _pyexpr _s",
+        files="kinds/polars.py internal/settings/polars_steps.py",
+    ),
     Library("accelerate", checked={"accelerate.state": "PartialState._shared_state"}, files="kinds/accelerate.py"),
     Library("comm", checked={}, unchecked="_closed _msg_callback", files="settings/comms.py"),
     Library("flax", checked={"flax.serialization": "_STATE_DICT_REGISTRY"}, files="settings/jax_options.py"),

@@ -7,19 +7,26 @@ import importlib.util
 import io
 import pickle
 import weakref
+from collections.abc import Callable
 from typing import Any
 
 import polars
 
-from nbos_kernel.internal.kinds import inner_pickles
+from nbos_kernel.internal.kinds import arrow_streams, inner_pickles
+from nbos_kernel.internal.objects.layouts import WORTH_A_SEAL
+from nbos_kernel.internal.objects.parsing import without_warnings
+from nbos_kernel.internal.settings.polars_categories import texts_of
+from nbos_kernel.internal.settings.polars_steps import BUILDERS, MANY_ROWS, Step, step_of
 from nbos_kernel.objects.kind import Call, Kind
+from nbos_kernel.objects.rebuild import Context
+from nbos_kernel.stored import stored
 
-# polars serialises fewer rows, and a plan of fewer bytes, in a few milliseconds.
-_MANY_ROWS, _LARGE_PLAN = 20_000, 1 << 20
+# polars serialises a plan of fewer bytes in a few milliseconds.
+_LARGE_PLAN = 1 << 20
 # A small column keeps up to so many chunks, which the hooks would join.
 _CHUNKS = 16
-# Columns of these types come back from Arrow as they were.
-_AS_ARROW = "Int8 Int16 Int32 Int64 UInt8 UInt16 UInt32 UInt64 Float32 Float64 Boolean String Binary Date Time Datetime Duration".split()
+# The hooks describe a column of fewer rows faster than its memory is found.
+_FEW_ROWS = 1000
 _HAS_ARROW = importlib.util.find_spec("pyarrow") is not None and hasattr(polars.Series, "__arrow_c_stream__")
 # The compiled plan of each large lazy frame and its bytes, by the frame's identity.
 _PLANS: dict[int, tuple[Any, bytes]] = {}
@@ -29,7 +36,7 @@ class Frame(Kind):
     types, exact = (polars.DataFrame,), True
 
     def reduce(self, pickler: Any, frame: Any) -> Any:
-        is_simple = frame.height < _MANY_ROWS and not 1 < max(frame.n_chunks("all"), default=1) <= _CHUNKS
+        is_simple = frame.height < MANY_ROWS and not 1 < max(frame.n_chunks("all"), default=1) <= _CHUNKS
         if is_simple or not frame.width or len(vars(frame)) > 1 or polars.Object in frame.dtypes:
             return pickler.whole(frame)
         return polars.DataFrame, (frame.to_dict(),)
@@ -39,19 +46,56 @@ class Column(Kind):
     types, exact = (polars.Series,), True
 
     def reduce(self, pickler: Any, column: Any) -> Any:
-        item = type(getattr(column.dtype, "inner", column.dtype)).__name__
-        if len(column) < _MANY_ROWS and 1 < column.n_chunks() <= _CHUNKS and len(vars(column)) == 1 and item != "Object":
+        if len(vars(column)) > 1 or column.dtype == polars.Object:
+            return pickler.whole(column)
+        if len(column) < MANY_ROWS and 1 < column.n_chunks() <= _CHUNKS:
             return _with_order(column, functools.partial(polars.concat, rechunk=False), column.get_chunks())
-        if not _HAS_ARROW or len(column) < _MANY_ROWS or len(vars(column)) > 1 or item not in _AS_ARROW:
-            return pickler.whole(column)
-        try:
-            data = importlib.import_module("pyarrow").chunked_array(column)
-        except (OSError, TypeError, ImportError):  # older versions of the two disagree about some types
-            return pickler.whole(column)
-        # A slice has the buffers of its whole column. The estimate leaves out the 16 bytes that point to each text.
-        if data.get_total_buffer_size() > 2 * (column.estimated_size() + 16 * len(column)):
-            return pickler.whole(column)
-        return _with_order(column, polars.Series, column.name, data)
+        data = _as_arrow(column)
+        return pickler.whole(column) if data is None else _with_order(column, polars.Series, column.name, data)
+
+
+def _as_arrow(column: Any) -> Any:
+    """None unless Arrow has a large column's memory, with little else, and gives back its type."""
+    if not _HAS_ARROW or len(column) < MANY_ROWS:
+        return None
+    export = importlib.import_module("pyarrow").chunked_array
+    try:
+        sample = export(column.head(1))
+        if "dictionary<" in str(sample.type) or polars.Series(sample).dtype != column.dtype:
+            return None
+        (data := export(column)).validate()
+    except (OSError, TypeError, ValueError, ImportError):  # the two disagree about some types and slices
+        return None
+    # A slice has the buffers of its whole column. The estimate leaves out the 16 bytes that point to each text.
+    return None if data.get_total_buffer_size() > 2 * (column.estimated_size() + 16 * len(column)) else data
+
+
+class Content(Kind):
+    """The compiled part of a frame or a column."""
+
+    types = (type(polars.DataFrame()._df), type(polars.Series()._s))
+
+    def state(self, content: Any, digest: Callable[[Any], bytes]) -> Any:
+        is_frame = type(content) is self.types[0]
+        frame = polars.DataFrame._from_pydf(content) if is_frame else polars.Series._from_pyseries(content).to_frame()
+        if polars.Object in (dtypes := frame.dtypes):
+            return None
+        if frame.height < _FEW_ROWS:
+            return digest(frame.serialize()), frame.n_chunks("all")
+        return str((frame.height, frame.flags, dtypes)), b"".join(_fingerprint(it, digest) for it in frame.get_columns())
+
+
+def _fingerprint(column: Any, digest: Callable[[Any], bytes]) -> bytes:
+    if "Categorical" not in (shown := str(dtype := column.dtype)):
+        return arrow_streams.fingerprint(column.to_physical() if "Enum" in shown else column, digest)
+    values = column.to_physical()
+    if dtype != polars.Categorical or not hasattr(dtype, "categories") or (last := values.max() or 0) > len(column):
+        return digest(pickle.dumps(column))
+    # The same numbers stand for other texts once polars has begun its table anew.
+    return arrow_streams.fingerprint(values, digest) + digest(texts_of(dtype, last + 1, values.dtype).to_frame().serialize())
+
+
+WORTH_A_SEAL.update((polars.DataFrame, polars.Series))
 
 
 def _with_order(column: Any, make: Any, *arguments: Any) -> Any:
@@ -61,10 +105,35 @@ def _with_order(column: Any, make: Any, *arguments: Any) -> Any:
 
 
 class Expression(Kind):
-    types = (polars.Expr,)
+    types = (polars.Expr, "*.PyExpr")
 
     def reduce(self, pickler: Any, expression: Any) -> Any:
         return inner_pickles.whole(pickler, expression)
+
+
+@stored("polars.build")
+def build(builder: str, arguments: tuple[Any, ...], keywords: dict[str, Any]) -> Any:
+    with without_warnings(__name__):  # the cell has shown them
+        return BUILDERS[builder](*arguments, **keywords)
+
+
+def _call_of(step: Step) -> Any:
+    if step.depth:
+        return build, (step.builder, step.arguments, step.keywords)
+    # The frame is the step's own, and changes only through an array of numpy below it.
+    columns = step.arguments[0].to_dict()
+    for name, column in columns.items():
+        if (name not in step.pickles or Kind.distrusts) and column.dtype != polars.Object and _as_arrow(column) is None:
+            step.pickles[name] = pickle.dumps(column)
+    columns |= {name: Call(pickle.loads, pickle.PickleBuffer(it)) for name, it in step.pickles.items()}
+    return build, (step.builder, (Call(polars.DataFrame, columns) if columns else step.arguments[0],), {})
+
+
+class EarlierStep(Kind):
+    types = (Step,)
+
+    def reduce(self, pickler: Any, step: Any) -> Any:
+        return _call_of(step)
 
 
 class Query(Kind):
@@ -72,6 +141,8 @@ class Query(Kind):
 
     def reduce(self, pickler: Any, query: Any) -> Any:
         """A plan contains the frames that it reads, and never changes, unless it has pickled a function of the notebook."""
+        if (step := step_of(query)) and not Context.has_older_nodes:
+            return _call_of(step)
         plan, data = _PLANS.get(id(query), (None, b""))
         if plan is not query._ldf or Kind.distrusts or len(vars(query)) > 1:
             reduced = inner_pickles.whole(pickler, query)

@@ -5,14 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+import pyarrow
+
+from nbos_kernel.internal.objects.layouts import IN_THIS_SCAN, WORTH_A_SEAL
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.digests import Shown, hash_of
 from nbos_kernel.objects.kind import Call, Found, Kind, Sharing, full_name
 
 # A smaller buffer costs less than a reference to it (bytes).
 _WORTH_SHARING = 256
-# Many slices may have one large buffer, which a seal must read only once (bytes).
-_SMALL = 16 << 10
 # The audit compares so many values at each end of an array.
 _COMPARED = 5000
 
@@ -29,14 +30,37 @@ class DataType(Shown):
         return str(kind) if full_name(type(kind)) in self.types else None
 
 
+class Table(Kind):
+    types = (pyarrow.Table, pyarrow.RecordBatch)
+
+    def state(self, table: Any, digest: Callable[[Any], bytes]) -> Any:
+        return table.num_rows, digest(table.schema.serialize()), b"".join(_fingerprint(it, digest) for it in table.columns)
+
+
+WORTH_A_SEAL.add(pyarrow.Table)
+
+
 class Column(Kind):
-    types = ("pyarrow.lib.ChunkedArray",)
+    types = (pyarrow.ChunkedArray, pyarrow.Array)
 
     def state(self, column: Any, digest: Callable[[Any], bytes]) -> Any:
-        """Its memory may be that of an array of numpy, and change."""
-        if full_name(type(kind := column.type)) not in DataType.types or column.get_total_buffer_size() > _SMALL:
+        if getattr(column, "__dict__", None):
             return None
-        return str(kind), [(it.offset, len(it), [part is None or part.to_pybytes() for part in it.buffers()]) for it in column.chunks]
+        return str(kind) if full_name(type(kind := column.type)) in DataType.types else kind, _fingerprint(column, digest)
+
+
+def _fingerprint(column: Any, digest: Callable[[Any], bytes]) -> bytes:
+    """Its memory may be that of an array of numpy, and change. Many slices may have one buffer, which a scan reads only once."""
+    known, found = IN_THIS_SCAN.setdefault(id(_fingerprint), {}), []
+    work = [it.__reduce__()[1][0] for it in getattr(column, "chunks", [column])]
+    for _, length, _, offset, buffers, children, dictionary in work:
+        work += filter(None, (*children, dictionary))
+        found.append(b"%d,%d," % (offset, length))
+        for it in filter(None, buffers):
+            if (key := (it.address, it.size)) not in known:
+                known[key] = digest(it), it
+            found.append(known[key][0])
+    return b"".join(found)
 
 
 class Values(Kind):

@@ -192,7 +192,7 @@ class Traced(Apart):
     types = ("tensorflow.python.eager.polymorphic_function.concrete_function.ConcreteFunction",)
 
     def walk(self, walker: Any, function: Any) -> None:
-        """It would go on with the old handles of variables that another host has changed."""
+        """A traced function would go on with the old handles of variables that another host has changed."""
         if walker.meet(function):
             walker.push(*vars(function).get("_captured_inputs", ()))
 

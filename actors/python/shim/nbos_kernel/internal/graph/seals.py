@@ -55,6 +55,7 @@ def is_worth(group: Group) -> bool:
     if facts.identities and any(map(is_class, group.members)):
         return False
     spared = _PER_OBJECT * len(facts.tokens) + _PER_TWIN * TWINS.count(facts.addresses) + segments_cost(facts)
+    spared += _WORTH * len(layouts.WORTH_A_SEAL & facts.types)
     return spared >= _WORTH + scan_cost(facts) + _PER_VALUE * sum(map(len, _values(group)))
 
 
@@ -160,6 +161,7 @@ def _sign(describer: _Describer, read: Callable[[], dict[str, Any]], named: Iter
     how = rules(describer.layout, codec.singletons, [*codec.by_name, *named], codec.check or (lambda: None))
     # Only its reference count shows that an object is still private to a segment.
     counts = any(segment.ids for cut in facts.cuts.values() for segment in cut.segments)
+    layouts.IN_THIS_SCAN.clear()
     try:
         values = read()
         values |= {member: (classes.skeleton(it), classes.state(it)) for member, it in values.items() if is_class(member)}
@@ -168,6 +170,8 @@ def _sign(describer: _Describer, read: Callable[[], dict[str, Any]], named: Iter
         raise
     except (Exception, scanner.Refused):  # noqa: BLE001 - the look that follows deals with errors of libraries
         return None
+    finally:
+        layouts.IN_THIS_SCAN.clear()
 
 
 class _Describer(StatePickler):

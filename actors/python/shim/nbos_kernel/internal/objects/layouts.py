@@ -42,6 +42,8 @@ DESCRIBERS: dict[type, Callable[[Any], tuple[Any, ...]]] = {}
 Describer = Callable[[Any], Any] | tuple[Any, ...] | None
 # Describers keep here what they have found out about an object that many others share, by its address.
 IN_THIS_SCAN: dict[int, Any] = {}
+# The `state` of these classes is so much quicker than their pickle that one instance is worth a seal.
+WORTH_A_SEAL: set[type] = set()
 
 
 class Constant(NamedTuple):

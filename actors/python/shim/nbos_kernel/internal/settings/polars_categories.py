@@ -42,8 +42,7 @@ class Categories(Setting):
         count = 0 if _is_unused(table, 0) else bisect.bisect(range(1 << 31), False, key=lambda it: _is_unused(table, it))
         sample = [count, *map(table.__getitem__, range(0, count, 1 + count // _SAMPLE))]
         if sample != self._sample:
-            numbers = polars.int_range(count, dtype=polars.UInt32, eager=True)
-            texts = getattr(numbers.cat, "to", numbers.cast)(polars.Categorical, strict=False).cast(polars.String)
+            texts = texts_of(polars.Categorical, count, polars.UInt32)
             self._sample, self._table = sample, texts.to_frame().write_ipc(None).getvalue()
         return self._table
 
@@ -51,6 +50,12 @@ class Categories(Setting):
         polars, self._column = importlib.import_module("polars"), None
         self._column = polars.read_ipc(io.BytesIO(value)).to_series().cast(polars.Categorical)
         self._sample, self._table = [], value
+
+
+def texts_of(dtype: Any, count: int, physical: Any) -> Any:
+    """The first texts in the table of a categorical type."""
+    numbers = sys.modules["polars"].int_range(count, eager=True).cast(physical)
+    return getattr(numbers.cat, "to", numbers.cast)(dtype, strict=False).cast(str)
 
 
 def _is_unused(table: Any, number: int) -> bool:
