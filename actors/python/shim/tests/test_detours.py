@@ -36,6 +36,10 @@ class Model:
     def __getstate__(self): return dumps() or {**vars(self), "handle": bytes(self.weights())}
     def __setstate__(self, state):
         vars(self).update(state); self.__init__(); ctypes.memmove(self.handle, state["handle"], 400_000)
+class Small(Model):
+    def __init__(self): self.handle = ctypes.c_void_p(_libc.calloc(1, 4))
+    def __getstate__(self): return dumps() or {"handle": self.weights()[0]}
+    def __setstate__(self, state): self.__init__(); self.weights()[0] = state["handle"]
 class Tool:
     def use(self, new): set_level(new)
     def fire(self): call()
@@ -96,6 +100,26 @@ HELD = {
     "fork": ("it = Counter(); os.register_at_fork(before=it)", "os.fork() or os._exit(0);", "it.n"),
     "own module": ("open('mine.py', 'w').write('log = [0]'); import mine; lib.keep(mine.log)", "lib.write()", "mine.log[0]"),
     "model": ("it = [lib.Model()]; lib.keep(it[0])", "lib.notify()", "lib.call()", "it[0].weights()[0]"),
+    "one of many": ("it = [lib.Small() for _ in range(2000)]; lib.keep(it[9])", "lib.notify()", "lib.call()", "it[9].weights()[0]"),
+    "row of many": (
+        "it = [[lib.Small()] for _ in range(2000)]; lib.keep(lambda row=it[9]: row[0]())",
+        "lib.notify()",
+        "lib.call()",
+        "it[9][0].weights()[0]",
+    ),
+    "pixels of many": (
+        "from PIL import Image; it = [Image.new('L', (2, 2)) for _ in range(2000)]",
+        "lib.keep(lambda pixels=it[9].load(): pixels.__setitem__((0, 0), 7))",
+        "lib.notify()",
+        "lib.call()",
+        "it[9].getpixel((0, 0))",
+    ),
+    "method among many": (
+        "it = [([], at) for at in range(2000)]; it.append(it[9][0].append); lib.keep(lambda add=it[-1]: add(7))",
+        "lib.notify()",
+        "lib.call()",
+        "it[9][0][0]",
+    ),
     "weak model": ("it = [lib.Model()]; lib.watch(it[0])", "lib.notify()", "it[0].weights()[0]"),
     "model after a count": ("it = lib.Model()", "lib.notify()", "lib.keep(it.__call__)", "lib.notify()", "lib.call()", "it.weights()[0]"),
     "model in a function": ("it = lib.Model(); it.do = lambda m=it: m(); lib.keep(it.do)", "lib.call()", "it.weights()[0]"),
@@ -216,19 +240,27 @@ def test_callbacks_that_have_ended_or_travel_get_no_notice():
     check_beside_plain([*cells, "del b; sys.setprofile(None)", MOVE, "del a; folder.cleanup(); log"])
 
 
-def test_a_model_that_no_library_holds_is_not_written_out_again(tmp_path):
+@pytest.mark.parametrize("models", ["{'a': lib.Model()}", "[lib.Small() for _ in range(2000)]"])
+def test_a_model_that_no_library_holds_is_not_written_out_again(tmp_path, models):
     with moving(NBOS_CHECK="off") as session:
-        session.run(with_library(tmp_path, LIBRARY), "models = {'a': lib.Model()}", "open('dumps', 'w').close()")
+        session.run(with_library(tmp_path, LIBRARY), f"models = {models}", "open('dumps', 'w').close()")
         assert session.run("lib.notify()", "lib.notify()", "print(open('dumps').read())") == ""
         assert session.run("len(models)", "open('dumps', 'w').close()", "lib.notify()", "print(open('dumps').read())") == ""
         assert "dump" in session.run("len(models)", "print(open('dumps').read())")
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize("row", ["{'a': (1, 2), 'b': [at]}", "Counter()", "(at, {at}, datetime.date.today())", "collections.Counter('ab')"])
+@pytest.mark.parametrize(
+    "row",
+    ["{'a': (1, 2), 'b': [at]}", "Counter()", "(at, {at}, datetime.date.today())", "collections.Counter('ab')", "Image.new('L', (2, 2))"],
+)
 def test_records_that_a_library_has_let_go_are_left_alone(tmp_path, row):
     with moving() as session:
-        session.run(with_library(tmp_path, LIBRARY) + ", collections, datetime", COUNTER, f"rows = [{row} for at in range(20_000)]")
+        session.run(
+            with_library(tmp_path, LIBRARY) + ", collections, datetime; from PIL import Image",
+            COUNTER,
+            f"rows = [{row} for at in range(20_000)]",
+        )
         session.run("rows2, rows3 = rows[::-2], rows[5]", "rows[7]", "lib.set_level(len(rows))")
         assert "rows" not in session.run("lib.notify()", "%nbos why")
         assert "rows" in session.run("lib.keep(rows[9])", "lib.notify()", "%nbos why")

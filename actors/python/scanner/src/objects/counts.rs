@@ -10,6 +10,7 @@ use super::sys::{Object, Owned, prefetch};
 const LEAF: i64 = 0;
 const FROZEN: i64 = 1;
 const WATCHABLE: i64 = 2;
+const OPAQUE: i64 = 4;
 
 /// The request has a list of roots, a list with one item for each known reference from outside, the addresses of classes, their roles, and
 /// a function that counts weak references. Gives the number of unknown references, or else the first class that has no role.
@@ -33,7 +34,9 @@ pub(super) fn unexplained(request: Object) -> Result<Owned> {
                 surplus -= met.get(it.address()).map_or(0, i64::from);
             }
             Some(own) => {
-                it.referents(&mut waiting)?;
+                if own != OPAQUE {
+                    it.referents(&mut waiting)?;
+                }
                 // Code shares its constants with the data, and they cannot change.
                 let counts = own != FROZEN || waiting[start..].iter().any(|it| role(*it) != Some(LEAF));
                 if it.references() > 1 {

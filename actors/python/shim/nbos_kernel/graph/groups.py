@@ -104,6 +104,8 @@ class Group:
     # See ``seals`` and ``heap``.
     seal: int | None = None
     units: list[Unit | Column] = field(default_factory=list)
+    # The number of objects that only their hooks could describe for the last seal.
+    hooked: int = 0
     # See ``appendix``: the stream as it was sent, the numbers of the tokens in it, and the same group without its appendix.
     packed: Packed | None = None
     numbers: dict[int, int] = field(default_factory=dict)

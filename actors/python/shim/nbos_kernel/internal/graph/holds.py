@@ -34,13 +34,13 @@ from nbos_kernel.wire.chunks import Interrupted
 # Counting more references would take longer than most looks.
 _MOST = 1000
 # The scanner begins its count again for each new class.
-_MOST_CLASSES = 12
+_MOST_CLASSES = 16
 # A count takes about as long as so many looks. A heap with more nodes has these looks first, because a cell may soon reach it again.
 _LOOKS_A_COUNT, _LARGE_HEAP = 3, 250_000
 # A look of so many seconds is not worth saving.
 _CHEAP = 0.001
-# Hooks write so many bytes in the time that the count of one object takes.
-_BYTES_AN_OBJECT = 300
+# Hooks write so many bytes in the time that the count of one object takes. One call of a hook takes as long as so many counts.
+_BYTES_AN_OBJECT, _OBJECTS_A_HOOK = 300, 8
 _SIZED: tuple[Any, ...] = (list, dict, set, deque, tuple, frozenset)
 # These are no tokens, but may lead to one.
 _LINKS = frozenset({tuple, frozenset, MethodType, BuiltinFunctionType})
@@ -63,6 +63,8 @@ class Role(enum.IntEnum):
     # A weak reference can lead to it.
     WATCHABLE = 2
     MUTABLE = 3
+    # It can change, and refers to no other object.
+    OPAQUE = 4
 
 
 class Holds:
@@ -145,8 +147,7 @@ class Holds:
             if is_due and group.facts.nodes and len(group.names) == len(group.members):
                 # The scanner begins with the last root. The oldest variable most likely has its items in the order of memory.
                 names = set(group.names)
-                roots = [it for name, it in list(self._session.namespace.items())[::-1] if name in names]
-                if _is_explained(roots, self._named()):
+                if _is_explained([it for name, it in list(self._session.namespace.items())[::-1] if name in names], self._named()):
                     self._tokens.pop(group.key, None)
                     continue
             if is_due and is_first and (free := self._free(group)) and (seal := self._seal(group, free)) is not None:
@@ -158,10 +159,11 @@ class Holds:
         return None
 
     def _free(self, group: Group) -> set[int]:
-        """The objects that no library can reach, if hooks write many bytes for each, as for a boosted model. Those whose kind knows more
-        references than the collector are not among them, and neither is memory."""
+        """The objects that no library can reach, if their hooks are slow, as for a boosted model or many molecules. Those whose kind
+        knows more references than the collector are not among them, and neither is memory."""
         facts = group.facts
-        if group.size < _BYTES_AN_OBJECT * max(_MOST, len(facts.tokens), facts.nodes + facts.items) or facts.cuts or group.routes:
+        spared = group.size // _BYTES_AN_OBJECT + group.hooked * _OBJECTS_A_HOOK
+        if spared < max(_MOST, len(facts.tokens), facts.nodes + facts.items) or facts.cuts or group.routes:
             return set()
         if len(group.names) < len(group.members) or not scanner.IS_LOADED:
             return set()
@@ -260,8 +262,8 @@ def _below(roots: Iterable[Any], among: Container[int]) -> tuple[dict[int, Any],
     objects, work = dict[int, Any](), list(roots)
     first = len(work)
     for it in work:
-        # An instance may have got its dictionary after the walk. A function would lead to its globals.
-        if id(it) not in objects and (id(it) in among or type(it) in _LINKS or type(it) is dict) and type(it) is not FunctionType:
+        # Containers in a heap are no tokens, nor is a dictionary that an instance has got since. A function would lead to its globals.
+        if id(it) not in objects and (id(it) in among or type(it) in _LINKS or type(it) in (dict, list)) and type(it) is not FunctionType:
             objects[id(it)] = it
             work += [part for part in gc.get_referents(it) if type(part) not in ATOMS]
     return objects, Counter(map(id, work[first:]))
@@ -277,11 +279,20 @@ def _is_explained(roots: list[Any], named: list[Any]) -> bool:
                 return found == 0
             if issubclass(found, type) or (sort := layouts.to_copy(found).sort) is Sort.VALUE:
                 roles[id(found)] = Role.LEAF
-            elif Sort.INSTANCE <= sort <= Sort.ORDERED:
+            elif Sort.INSTANCE <= sort <= Sort.ORDERED or layouts.is_all_python(found):
                 roles[id(found)] = Role.WATCHABLE
+            elif found is BuiltinFunctionType:
+                roles[id(found)] = Role.FROZEN
+            elif _is_opaque(found):
+                roles[id(found)] = Role.OPAQUE
             else:
                 break
     return False
+
+
+def _is_opaque(cls: Any) -> bool:
+    """Whether its kind describes an instance by its content, and knows of nothing that hangs from it."""
+    return known(cls).state is not None and known(cls).children is None and not (cls.__dictoffset__ or cls.__weakrefoffset__)
 
 
 def _references(objects: dict[Any, Any], key: Any) -> int:

@@ -105,6 +105,7 @@ def of(session: Session, group: Group, nans: frozenset[int], inside: Iterable[in
     own = _own_pins(group)
     describer = _WithPins(session, group, own) if own else _Describer(session, group.facts)
     seal = _sign(describer, lambda: session.values(group), named, [*inside], [*outside])
+    group.hooked = describer.hooked
     return None if own else seal
 
 
@@ -179,7 +180,7 @@ class _Describer(StatePickler):
 
     def __init__(self, session: Session, facts: Facts) -> None:
         super().__init__(Sink(), session.namespace, session.codec.singletons, facts)
-        self.session, self.facts, self._rounds = session, facts, 0
+        self.session, self.facts, self._rounds, self.hooked = session, facts, 0, 0
 
     def __call__(self, hidden: list[Any]) -> list[Any]:
         self._rounds += 1
@@ -207,6 +208,7 @@ class _Describer(StatePickler):
             return state
         if cls in ATOMS and kind.reduce is None:
             return pickle.dumps(obj, 5)
+        self.hooked += kind.children is None
         reduced = self.reducer_override(obj)
         if type(reduced) is not tuple:
             return id(obj)  # it travels by its name
