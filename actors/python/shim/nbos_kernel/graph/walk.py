@@ -95,7 +95,7 @@ class Facts:
         self.tokens += other.tokens
         self.reads |= other.reads
         self.classes |= other.classes
-        self.arrays += other.arrays
+        self.arrays.update(other.arrays)  # `+=` would go through all earlier entries
         self.stand_ins += other.stand_ins
         self.uses |= other.uses
         self.by_name |= other.by_name

@@ -113,7 +113,8 @@ def span(array: Any) -> Any:
 def elements_in_order(array: Any, part: slice = slice(None)) -> list[Any]:
     plain = array.view(numpy.ndarray)
     flat = in_memory_order(plain).reshape(-1)[part]
-    elements: list[Any] = flat.tolist() if plain.dtype.names is None else [_apart(it, flat.dtype) for it in flat.tolist()]
+    is_nested = any(flat.dtype[it].kind == "V" for it in flat.dtype.names or ())
+    elements: list[Any] = [_apart(it, flat.dtype) for it in flat.tolist()] if is_nested else flat.tolist()
     return elements
 
 

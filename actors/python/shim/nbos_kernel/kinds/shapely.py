@@ -2,19 +2,26 @@
 
 from __future__ import annotations
 
+import functools
+import itertools
+import weakref
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 import numpy
 import shapely
 
-from nbos_kernel.internal.objects.layouts import CONSTANTS, Constant
+from nbos_kernel.internal.objects.layouts import CONSTANTS, WORTH_A_SEAL, Constant
 from nbos_kernel.objects.kind import Call, Kind
 from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
     from nbos_kernel.graph.pickler import StatePickler
+
+# A geometry never changes, so a serial number can stand for it. This table has them by address.
+_SERIALS: dict[int, tuple[int, Any]] = {}
+_NEXT = itertools.count()
 
 
 class Geometry(Kind):
@@ -23,6 +30,13 @@ class Geometry(Kind):
     def reduce(self, pickler: StatePickler, shape: Any) -> Any:
         reduced, more = pickler.ordinary(shape), (float(shapely.get_precision(shape)), bool(shapely.is_prepared(shape)))
         return (geometry, (*reduced[:2], *more)) if any(more) and not Context.has_older_nodes else reduced
+
+    def state(self, shape: Any, digest: Any) -> Any:
+        if type(shape) not in CONSTANTS:
+            return None
+        if id(shape) not in _SERIALS:
+            _SERIALS[id(shape)] = next(_NEXT), weakref.ref(shape, functools.partial(_SERIALS.pop, id(shape)))
+        return _SERIALS[id(shape)][0], bool(shapely.is_prepared(shape))
 
 
 def _size(shape: Any) -> int:
@@ -45,6 +59,7 @@ def _flags(items: list[Any]) -> Callable[[], bytes]:
 
 _CLASSES = [it for it in vars(shapely).values() if isinstance(it, type) and it.__module__.startswith("shapely.geometry.")]
 CONSTANTS.update(dict.fromkeys(_CLASSES, Constant(_size, _column, _flags)))
+WORTH_A_SEAL.update(_CLASSES)
 
 
 @stored("shapely.geometry")

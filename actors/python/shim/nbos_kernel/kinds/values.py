@@ -162,6 +162,9 @@ class Array(Kind):
     def reduce(self, pickler: StatePickler, items: Any) -> Any:
         return array.array, (items.typecode, items.tobytes())
 
+    def state(self, items: Any, digest: Any) -> Any:
+        return (items.typecode, digest(items)) if type(items) is array.array else None
+
 
 class Module(Kind):
     types = (types.ModuleType,)

@@ -36,8 +36,8 @@ from nbos_kernel.wire.streams import Sink
 
 # A group gets a seal if Python takes so many seconds for its objects.
 _WORTH = 0.002
-# Seconds for a mutable object, for a storage of a GPU with its tensors and their module, and for a value of a heap.
-_PER_OBJECT, _PER_TWIN, _PER_VALUE = 4e-6, 2e-4, 1e-7
+# Seconds for a mutable object, for a storage of a GPU with its tensors and their module, for a value of a heap, and for a byte of a stream.
+_PER_OBJECT, _PER_TWIN, _PER_VALUE, _PER_BYTE = 4e-6, 2e-4, 1e-7, 1e-9
 # Descriptions may make new objects that need descriptions, without an end.
 _ROUNDS = 200
 _HASHED = frozenset({str, int, bool, type(None), CodeType, GetSetDescriptorType, MemberDescriptorType})
@@ -56,6 +56,9 @@ def is_worth(group: Group) -> bool:
         return False
     spared = _PER_OBJECT * len(facts.tokens) + _PER_TWIN * TWINS.count(facts.addresses) + segments_cost(facts)
     spared += _WORTH * len(layouts.WORTH_A_SEAL & facts.types)
+    # A long text has a cached hash, whereas the bytes from a hook would cost a seal as much as a pickle.
+    if _PER_BYTE * group.size >= _WORTH and all(layouts.is_all_python(it) or known(it).state for it in list[Any](facts.types)):
+        spared += _PER_BYTE * group.size
     return spared >= _WORTH + scan_cost(facts) + _PER_VALUE * sum(map(len, _values(group)))
 
 
