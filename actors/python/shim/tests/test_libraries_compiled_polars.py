@@ -114,3 +114,20 @@ def test_the_state_of_a_slice_shows_a_change_of_any_row() -> None:
             assert state(old) == state(old) != state(new), (old.name, start, end, row)
     del old, new
     assert len({state(pl.Series([text] * 2000, dtype=pl.Categorical(pl.Categories("own")))) for text in "ab"}) == 2
+
+
+def test_a_large_frame_keeps_its_chunks() -> None:
+    needs("polars", "pyarrow")
+    making = f"frame = pl.concat([frame[it * 999 :].select(pl.col.x.sqrt(), **{COLUMNS}) for it in range(3)]); del query"
+    check_beside_plain([FRAME, making, MOVE, "frame.n_chunks('all'), frame['x'].sum(), frame.schema, frame.row(100_001)"])
+
+
+@pytest.mark.parametrize("column", ["pl.Series([1] * 100_000, dtype=pl.Object)", "a.map_batches(lambda x, line=socket.socket(): x)"])
+def test_a_query_with_a_part_that_cannot_be_copied_is_pinned(column) -> None:
+    needs("polars")
+    with moving() as session:
+        session.run(FRAME, f"import socket; made = query.with_columns(more={column})")
+        session.move()
+        assert (session.run("frame.height"), session.pinned()) == ("100000", ["made"])
+        session.move()
+        assert session.run("made.collect().shape") == "(100000, 4)"

@@ -182,9 +182,9 @@ class Session:
             return group.facts.classes[member[len(CLASS_PREFIX) :]]
         return self.places.now[member] if is_place(member) else self.namespace[member]
 
-    def pinned_below(self, group: Group, pins: Iterable[Pin]) -> list[tuple[str, Pin]]:
+    def pinned_below(self, group: Group, pins: list[Pin]) -> list[tuple[str, Pin]]:
         """For each of its variables and classes one of `pins` that hangs from it, if any does; that of a history only if no other does."""
-        return pin_search.one_each(pin_search.holders(self, group, pins))
+        return pin_search.one_each(pin_search.holders(self, group, pins), group, pins)
 
     def _by_name(self) -> dict[str, Any]:
         # The notebook may have variables of its own that are named ``In`` and ``Out``.

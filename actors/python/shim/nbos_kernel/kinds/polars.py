@@ -23,7 +23,7 @@ from nbos_kernel.stored import stored
 
 # polars serialises a plan of fewer bytes in a few milliseconds.
 _LARGE_PLAN = 1 << 20
-# A small column keeps up to so many chunks, which the hooks would join.
+# A column that the hooks serialise keeps up to so many chunks, which they would join.
 _CHUNKS = 16
 # The hooks describe a column of fewer rows faster than its memory is found.
 _FEW_ROWS = 1000
@@ -48,10 +48,13 @@ class Column(Kind):
     def reduce(self, pickler: Any, column: Any) -> Any:
         if len(vars(column)) > 1 or column.dtype == polars.Object:
             return pickler.whole(column)
-        if len(column) < MANY_ROWS and 1 < column.n_chunks() <= _CHUNKS:
-            return _with_order(column, functools.partial(polars.concat, rechunk=False), column.get_chunks())
-        data = _as_arrow(column)
-        return pickler.whole(column) if data is None else _with_order(column, polars.Series, column.name, data)
+        data, join = _as_arrow(column), functools.partial(polars.concat, rechunk=False)
+        if data is None:
+            return _with_order(column, join, column.get_chunks()) if 1 < column.n_chunks() <= _CHUNKS else pickler.whole(column)
+        if data.num_chunks == 1:
+            return _with_order(column, polars.Series, column.name, data)
+        # The constructor would join the chunks. The copy would then add its numbers in another order, and be sent once more.
+        return _with_order(column, join, [Call(polars.Series, column.name, it) for it in data.chunks])
 
 
 def _as_arrow(column: Any) -> Any:

@@ -54,15 +54,20 @@ def holders(session: Session, group: Group, pins: Iterable[Pin]) -> Holders:
     return found
 
 
-def one_each(found: Holders) -> list[tuple[str, Pin]]:
+def one_each(found: Holders, group: Group, every: Iterable[Pin]) -> list[tuple[str, Pin]]:
     """The pin of a history counts only where there is no other."""
+    met = {pin.id for _, pins in found for pin in pins}
+    # A hook may hand out an object that no walk finds. Any variable of the group may then lead to it.
+    if hidden := [it for it in every if it.kind == "object" and it.id not in met and it.name in group.names]:
+        below = dict(found)
+        found = [*(below | {name: below.get(name, []) + hidden for name in group.names}).items()]
     return sorted(((name, min(pins, key=lambda pin: pin.kind == "autograd")) for name, pins in found), key=lambda it: it[0])
 
 
 def note(session: Session, group: Group, payload: Payload) -> Holders:
     """Gives the group the pins of its new payload."""
     group.pins = list({pin.id: pin for pin in payload.pins.values()}.values())
-    group.pinned_names = one_each(found := holders(session, group, group.pins))
+    group.pinned_names = one_each(found := holders(session, group, group.pins), group, group.pins)
     return found
 
 
