@@ -246,3 +246,14 @@ batches = table.to_batches(100); table = pa.Table.from_batches(batches)"""
     question = "table[-1:].to_pylist(), batches[-1][-1:].to_pylist(), batches[0].schema.metadata"
     for change in ("a[-1] = 7", "labels[0] = 5", "batches[0] = batches[0].replace_schema_metadata({'k': 'v'})"):
         check_beside_plain([making, question, f"{change}\n{question}", CRASH, question])
+
+
+def test_a_few_rows_leave_their_table_behind() -> None:
+    needs("pyarrow")
+    making = """import pyarrow as pa
+a = pa.array([None, *range(400_000)]); text = a.cast('string')
+few = pa.table({'a': a, 'text': text, 'row': pa.StructArray.from_arrays([a, text], 'xy'), 'list': pa.array([[1]] * len(a))})[3:8]"""
+    with moving(NBOS_CHECK="on") as session:
+        session.run(making)
+        stays_the_same(session, "few.to_pylist(), few.schema")
+        assert int(session.run("few.get_total_buffer_size()")) < 1000 and session.notices == []

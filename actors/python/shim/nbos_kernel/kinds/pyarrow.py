@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 import pyarrow
@@ -14,6 +15,8 @@ from nbos_kernel.objects.kind import Call, Found, Kind, Sharing, full_name
 
 # A smaller buffer costs less than a reference to it (bytes).
 _WORTH_SHARING = 256
+# A slice of so few bytes leaves behind a column of so many.
+_PEEK, _LARGE = 1 << 16, 1 << 20
 # The audit compares so many values at each end of an array.
 _COMPARED = 5000
 
@@ -47,6 +50,18 @@ class Column(Kind):
         if getattr(column, "__dict__", None):
             return None
         return str(kind) if full_name(type(kind := column.type)) in DataType.types else kind, _fingerprint(column, digest)
+
+
+class Peek(Kind):
+    """Each output such as ``table[:5]`` would cost a standby the memory of the whole table."""
+
+    types, exact = (pyarrow.ChunkedArray,), True
+
+    def reduce(self, pickler: Any, column: Any) -> Any:
+        with suppress(pyarrow.ArrowException):  # some types cannot be measured or joined
+            if len(column) <= _PEEK and column.get_total_buffer_size() > _LARGE and column.nbytes <= _PEEK:
+                return pyarrow.chunked_array, ([pyarrow.concat_arrays([it]) for it in column.chunks], column.type)
+        return pickler.whole(column)
 
 
 def _fingerprint(column: Any, digest: Callable[[Any], bytes]) -> bytes:
