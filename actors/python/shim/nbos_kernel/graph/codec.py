@@ -29,6 +29,7 @@ from nbos_kernel.internal.graph.stale import passes
 from nbos_kernel.internal.kinds import class_data, dictionaries, parts
 from nbos_kernel.internal.objects import orders, positions, scanner
 from nbos_kernel.internal.objects.heap import Heap, Unsent
+from nbos_kernel.internal.objects.panics import as_errors
 from nbos_kernel.kinds import classes
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.filling import FILLING
@@ -101,6 +102,7 @@ class Codec:
                 return on_a_deep_stack(lambda: self._pickle(obj, facts, name, of, skeletons, context))
             raise
 
+    @as_errors
     def _pickle(
         self, obj: Any, facts: Facts, name: str, of: Collection[Any], skeletons: bool, context: Context | None, families: Any = None
     ) -> tuple[Sink, StatePickler]:
@@ -202,6 +204,7 @@ class Codec:
             self._load(source, iter(()))
 
     @positions.set_afterwards()
+    @as_errors
     def load(self, body: Body, salvage: str | None = None) -> tuple[dict[str, Any], list[str]]:
         """Second pass: variables by name, and the tracker ids of the classes that are complete now. With `salvage`,
         the name of a variable, what cannot be loaded is replaced where it hangs."""
@@ -243,6 +246,7 @@ class Codec:
         return self._load(*body.open())
 
     @positions.set_afterwards()
+    @as_errors
     def _load(self, source: Source, buffers: Iterator[Any]) -> Any:
         return StateUnpickler(source, Persistent(self.tags()), buffers).load()
 

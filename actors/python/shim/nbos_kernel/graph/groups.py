@@ -15,6 +15,7 @@ from typing import Any
 from nbos_kernel.graph.walk import Facts, Walker
 from nbos_kernel.internal.graph.routes import Island, Routes
 from nbos_kernel.internal.objects.heap import Column, Unit
+from nbos_kernel.internal.objects.panics import as_errors
 from nbos_kernel.objects.filling import Untouched
 from nbos_kernel.objects.pins import BOOK, Pin
 from nbos_kernel.settings.history import OUTPUT_NAME
@@ -53,6 +54,7 @@ def key_of(members: Iterable[str]) -> str:
     return min(members, key=lambda member: (not is_variable(member), member))
 
 
+@as_errors
 def walk_one(walker: Walker, member: str, value: Any) -> Facts:
     how: Callable[[str, Any], Facts] = walker.notebook_class if is_class(member) else walker.place if is_place(member) else walker.variable
     return how(member, value)

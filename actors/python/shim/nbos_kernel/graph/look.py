@@ -32,6 +32,7 @@ from nbos_kernel.internal.graph import appendix, flat, heap_dump, islands, pin_s
 from nbos_kernel.internal.graph.stale import passes
 from nbos_kernel.internal.objects import scanner
 from nbos_kernel.internal.objects.heap import Scan, keep_left_out
+from nbos_kernel.internal.objects.panics import as_errors
 from nbos_kernel.objects.pins import BOOK, is_absent, pin_of
 from nbos_kernel.objects.segments import Cutter, remember
 from nbos_kernel.settings import collector
@@ -84,6 +85,7 @@ class Look:
         # Names that are stale or pinned although they could be replicated: the next look must try again.
         self.again: set[str] = set()
 
+    @as_errors
     def run(self, touched: Iterable[str], gone: list[str]) -> None:
         """Raises `Interrupted` when it gave way; what it found until then is in the delta."""
         try:

@@ -14,6 +14,7 @@ from typing import Any
 
 from nbos_kernel.compat import stdlib
 from nbos_kernel.internal.graph import destructors, overwrites
+from nbos_kernel.internal.objects.panics import as_errors
 from nbos_kernel.objects import codes, rebuild
 from nbos_kernel.objects.pins import Pin, PinnedError, Placeholder, Recipe, absent, pin_of, recipe_of
 from nbos_kernel.objects.rebuild import ClassNotReady
@@ -41,7 +42,7 @@ class Salvager(_Base):
         if name == "_builtin_type":
             return codes.builtin_type
         try:
-            return overwrites.meet(module, super().find_class(module, name))
+            return overwrites.meet(module, as_errors(super().find_class)(module, name))
         except Exception as error:  # a library that fails while it is imported
             if not self._name.isidentifier():
                 raise  # Python itself would trip over a placeholder among its warning filters, handlers or hooks
@@ -102,7 +103,7 @@ def _redirect(holder: Any, old: Any, new: Any) -> None:
 
 def _making(opcode: bytes, arguments: int) -> None:
     """An opcode that calls something and leaves its result."""
-    original = _Base.dispatch[opcode[0]]
+    original = as_errors(_Base.dispatch[opcode[0]])
 
     def load(self: Any) -> None:
         parts = self.stack[-arguments:]
@@ -135,7 +136,7 @@ def _fills_unread(maker: Any, given: Any) -> bool:
 
 def _filling(opcode: bytes, marked: bool) -> None:
     """An opcode that puts something into what is below it on the stack."""
-    original = _Base.dispatch[opcode[0]]
+    original = as_errors(_Base.dispatch[opcode[0]])
     count = 2 if opcode == pickle.SETITEM else 1
 
     def load(self: Any) -> None:

@@ -27,7 +27,8 @@ _LARGE_PLAN = 1 << 20
 _CHUNKS = 16
 # The hooks describe a column of fewer rows faster than its memory is found.
 _FEW_ROWS = 1000
-_HAS_ARROW = importlib.util.find_spec("pyarrow") is not None and hasattr(polars.Series, "__arrow_c_stream__")
+_HAS_STREAMS = hasattr(polars.Series, "__arrow_c_stream__")
+_HAS_ARROW = _HAS_STREAMS and importlib.util.find_spec("pyarrow") is not None
 # The compiled plan of each large lazy frame and its bytes, by the frame's identity.
 _PLANS: dict[int, tuple[Any, bytes]] = {}
 
@@ -63,12 +64,15 @@ def _as_arrow(column: Any) -> Any:
         return None
     export = importlib.import_module("pyarrow").chunked_array
     try:
-        sample = export(column.head(1))
-        if "dictionary<" in str(sample.type) or polars.Series(sample).dtype != column.dtype:
-            return None
+        if not (dtype := column.dtype).is_float() and not dtype.is_integer():  # a wide frame has thousands of those
+            sample = export(polars.Series([], dtype=dtype))
+            if "dictionary<" in str(sample.type) or polars.Series(sample).dtype != dtype:
+                return None
         (data := export(column)).validate()
     except (OSError, TypeError, ValueError, ImportError):  # the two disagree about some types and slices
         return None
+    if "fixed_size_list<" in str(data.type) and any(it.offset for it in data.chunks):
+        return None  # polars 1 cannot take such a slice back
     # A slice has the buffers of its whole column. The estimate leaves out the 16 bytes that point to each text.
     return None if data.get_total_buffer_size() > 2 * (column.estimated_size() + 16 * len(column)) else data
 
@@ -81,10 +85,10 @@ class Content(Kind):
     def state(self, content: Any, digest: Callable[[Any], bytes]) -> Any:
         is_frame = type(content) is self.types[0]
         frame = polars.DataFrame._from_pydf(content) if is_frame else polars.Series._from_pyseries(content).to_frame()
-        if polars.Object in (dtypes := frame.dtypes):
+        if polars.Object in (dtypes := frame.dtypes) or not _HAS_STREAMS:
             return None
         if frame.height < _FEW_ROWS:
-            return digest(frame.serialize()), frame.n_chunks("all")
+            return digest(frame.clone().serialize()), frame.n_chunks("all")
         return str((frame.height, frame.flags, dtypes)), b"".join(_fingerprint(it, digest) for it in frame.get_columns())
 
 

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 from nbos_kernel.audit.digest import Digest
 from nbos_kernel.internal.kinds.parts import ADDRESSES, fields_of
+from nbos_kernel.internal.objects.panics import as_errors
 from nbos_kernel.kinds import classes
 from nbos_kernel.kinds.pickle_hooks import is_by_address, is_pointer
 from nbos_kernel.objects.classify import ATOMS, is_notebook_class
@@ -59,6 +60,7 @@ class Describer(Digest):
         self._is_outline = is_outline
         self._identities: dict[type, str] = {}
 
+    @as_errors
     def describe(self, names: Iterable[str], check: Callable[[], None]) -> Description:
         """`check` is called often and may raise."""
         objects: list[Any] = []

@@ -24,6 +24,7 @@ from nbos_kernel.internal.kinds import hints
 from nbos_kernel.internal.kinds.twins import TWINS
 from nbos_kernel.internal.objects import layouts, scanner
 from nbos_kernel.internal.objects.heap import Unit, rules
+from nbos_kernel.internal.objects.panics import as_errors
 from nbos_kernel.kinds import classes, pickle_hooks
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import ATOMS, referents
@@ -55,7 +56,7 @@ def is_worth(group: Group) -> bool:
     if facts.identities and any(map(is_class, group.members)):
         return False
     spared = _PER_OBJECT * len(facts.tokens) + _PER_TWIN * TWINS.count(facts.addresses) + segments_cost(facts)
-    spared += _WORTH * len(layouts.WORTH_A_SEAL & facts.types)
+    spared += _WORTH * bool(layouts.WORTH_A_SEAL & facts.types)
     # A long text has a cached hash, whereas the bytes from a hook would cost a seal as much as a pickle.
     if _PER_BYTE * group.size >= _WORTH and all(layouts.is_all_python(it) or known(it).state for it in list[Any](facts.types)):
         spared += _PER_BYTE * group.size
@@ -185,6 +186,7 @@ class _Describer(StatePickler):
         super().__init__(Sink(), session.namespace, session.codec.singletons, facts)
         self.session, self.facts, self._rounds, self.hooked = session, facts, 0, 0
 
+    @as_errors
     def __call__(self, hidden: list[Any]) -> list[Any]:
         self._rounds += 1
         if self._rounds > _ROUNDS:
