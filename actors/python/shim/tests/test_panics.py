@@ -43,3 +43,12 @@ def test_a_panic_in_a_load_leaves_the_other_variables(tmp_path):
         session.run(with_library(tmp_path, LIBRARY.format("Panic")), "it = lib.Thing('load'); other = [1]")
         session.crash()
         assert session.run("other") == "[1]" and "Panic: no" in session.attempt("it.fails_in").evalue
+
+
+@pytest.mark.parametrize("odd", ["weakref.proxy(set())", "type('Unhashable', (type,), {'__eq__': lambda *_: False})('Odd', (), {})()"])
+@pytest.mark.parametrize("place", ["lib.option", "builtins.option", "sys.modules['option']"])
+def test_an_object_that_answers_no_question_leaves_the_variables(tmp_path, place, odd):
+    with moving() as session:
+        session.run(with_library(tmp_path, "option = None") + ", builtins, weakref", f"{place} = {odd}; other = [1]", "other.append(2)")
+        session.hand_over()
+        assert session.run("other") == "[1, 2]"

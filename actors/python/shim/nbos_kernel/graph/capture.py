@@ -459,16 +459,16 @@ class Capture:
 
     def _variables(self, delta: Delta, names: Names, plain: bool = False, trusted: Iterable[str] = ()) -> dict[str, str]:
         session, (current, rebound, gone) = self._session, names
-        places = set() if plain else self._look_at_places()
-        reasons = self._what_to_capture(names, plain)
-        touched, now = reasons.keys() - trusted, session.places.now
-        self._unnamed.doubt_islands(self._plan, touched, {*rebound, *gone, *self._unverified}, self.may_all_differ())
-        touched -= {member for member in now if member in touched and (plain or session.places.same(member))}
-        touched |= places
-        if self._whole:
-            touched.update(group.members[0] for group in session.groups.stale.values())
-        look = Look(session, delta, current)
+        look, touched, reasons = Look(session, delta, current), set(current), {}
         try:
+            places = set() if plain else self._look_at_places()
+            reasons = self._what_to_capture(names, plain)
+            touched, now = reasons.keys() - trusted, session.places.now
+            self._unnamed.doubt_islands(self._plan, touched, {*rebound, *gone, *self._unverified}, self.may_all_differ())
+            touched -= {member for member in now if member in touched and (plain or session.places.same(member))}
+            touched |= places
+            if self._whole:
+                touched.update(group.members[0] for group in session.groups.stale.values())
             look.run(touched, gone)
             self._unverified = look.again
         except Exception as error:  # noqa: BLE001

@@ -6,7 +6,9 @@ from __future__ import annotations
 import importlib
 import sys
 from types import ModuleType
+from typing import Any
 
+from nbos_kernel.objects.classify import is_a
 from nbos_kernel.settings.modules import TRACKED
 from nbos_kernel.settings.visible import Postponed
 
@@ -85,8 +87,8 @@ _OURS = frozenset({"ipykernel", "nbos_kernel", "debugpy", "pydevd", "_pydevd_bun
 def _can_be_imported(name: str) -> bool:
     if name.partition(".")[0] in _OURS:
         return False
-    module = sys.modules.get(name)
-    if isinstance(module, ModuleType) and TRACKED.identity(module) is not None:
+    module: Any = sys.modules.get(name)
+    if is_a(module, ModuleType) and TRACKED.identity(module) is not None:
         return False  # travels by value
-    spec = getattr(module, "__spec__", None) if isinstance(module, ModuleType) else None
+    spec = getattr(module, "__spec__", None) if is_a(module, ModuleType) else None
     return spec is not None and spec.name == name

@@ -136,11 +136,11 @@ def is_made_here(it: Any) -> bool:
 def is_of_notebook(it: Any) -> bool:
     """Whether calling a function, method or object runs code that no installed module has."""
     it = getattr(it, "__func__", it)
-    if isinstance(it, functools.partial):
+    if is_a(it, functools.partial):
         it = it.func
-    if isinstance(it, (FunctionType, type)):
+    if is_a(it, FunctionType, type):
         return is_made_here(it)
-    return is_made_here(type(it.__self__ if isinstance(it, BuiltinFunctionType) else it))
+    return is_made_here(type(it.__self__ if is_a(it, BuiltinFunctionType) else it))
 
 
 def reduced(it: ModuleType) -> Any:
@@ -310,7 +310,7 @@ def _signature(state: Any) -> Any:
 
 
 def _part(value: Any, depth: int) -> Any:
-    if isinstance(value, _PLAIN):
+    if is_a(value, *_PLAIN):
         return id(value)
     cls = type(value)
     if cls is FunctionType:
@@ -322,7 +322,7 @@ def _part(value: Any, depth: int) -> Any:
         parts = [_part(it, depth + 1) for it in inner]
         return None if None in parts else (id(value), *parts)
     # Classes are members of their own.
-    return id(value) if isinstance(value, type) else None
+    return id(value) if is_a(value, type) else None
 
 
 # Which modules are the notebook's?
@@ -357,7 +357,7 @@ def _may_travel(cls: type) -> bool:
 
 def _is_installed(module: Any) -> bool:
     """Whether an installation gives this module: every host has it under its name."""
-    if not isinstance(module, ModuleType):
+    if not is_a(module, ModuleType):
         return False
     if _is_compiled(module):
         return True

@@ -120,7 +120,10 @@ class Places:
 
     def _is_fixed(self, member: str, value: Any) -> bool:
         known = self._fixed.get(member)
-        return (known is not None and is_equal_constant(known, value)) or _fixed(value)
+        try:
+            return (known is not None and is_equal_constant(known, value)) or _fixed(value)
+        except Exception:  # noqa: BLE001 - a metaclass may refuse to be hashed
+            return False
 
     def also(self, member: str) -> bool:
         """Read a member that the walk met and that was not there before; False when there is none."""
@@ -153,7 +156,7 @@ def _fixed(value: Any) -> bool:
     kind = type(value)
     if kind is tuple:
         return all(map(_fixed, value))
-    return kind in ATOMS or (isinstance(value, type) and id(value) not in ORIGINALS.names and not is_notebook_class(value))
+    return kind in ATOMS or (issubclass(kind, type) and id(value) not in ORIGINALS.names and not is_notebook_class(value))
 
 
 def is_equal_constant(a: Any, b: Any) -> bool:

@@ -18,6 +18,7 @@ from collections.abc import Callable
 from typing import Any
 
 from nbos_kernel.compat import stdlib
+from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.pins import Placeholder
 from nbos_kernel.settings.decimals import DecimalContext
 from nbos_kernel.settings.holders import is_plain
@@ -105,8 +106,8 @@ class AbstractBases(Setting):
         return scope.reaches(self.calls)
 
     def _add(self, module: Any) -> None:
-        if isinstance(module, types.ModuleType):
-            self._bases |= {it for it in list(vars(module).values()) if isinstance(it, abc.ABCMeta) and not is_made_here(it)}
+        if is_a(module, types.ModuleType):
+            self._bases |= {it for it in list(vars(module).values()) if is_a(it, abc.ABCMeta) and not is_made_here(it)}
 
     def write(self, value: tuple[Any, ...]) -> None:
         for module, path, *classes in value:
