@@ -106,7 +106,7 @@ def test_descriptions_last_beside_a_thread(session):
 
 def test_zeros_without_memory_do_not_end_the_kernel(session):
     session.run(MADE + "x.append(torch._efficientzerotensor(9))")
-    assert session.after_a_crash("x[7].sum()") == "tensor(21.)"
+    assert session.after_a_crash("x[7].sum(), x[-1].tolist() == [0] * 9") == "(tensor(21.), True)"
 
 
 def test_a_tensor_shares_the_memory_of_an_array_wherever_that_is_held():

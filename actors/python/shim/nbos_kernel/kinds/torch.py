@@ -93,7 +93,10 @@ class Tensor(Kind):
 
     def _reduce(self, pickler: StatePickler, tensor: Any) -> Any:
         storage, offset = None, 0
-        if not tensor.is_meta:
+        if tensor.is_cpu and tensor._is_zerotensor():  # autograd makes zeros without memory, and their copy has some
+            last = tensor.storage_offset() + sum(max(size - 1, 0) * step for size, step in zip(tensor.shape, tensor.stride()))
+            storage = _storage(pickler, torch.zeros(last + 1, dtype=tensor.dtype, device="cpu").untyped_storage())
+        elif not tensor.is_meta:
             storage, offset = TWINS.place(tensor.untyped_storage())
             storage = _storage(pickler, storage)
         layout = (
