@@ -33,13 +33,23 @@ lookup_class_or_track = cloudpickle._lookup_class_or_track
 lookup_module_and_qualname = cloudpickle._lookup_module_and_qualname
 
 
+# The globals that libraries have added for cells, with their modules. A class or function of such a name travels by value.
+MADE_LATE: set[tuple[str, str]] = set()
+
+
+def is_made_late(obj: Any) -> bool:
+    if not MADE_LATE or not issubclass(type(obj), (type, FunctionType)):
+        return False
+    return (str(getattr(obj, "__module__", None)), obj.__qualname__.partition(".")[0]) in MADE_LATE
+
+
 def should_pickle_by_reference(obj: Any, name: str | None = None) -> bool:
     """A generated function or class may name no module. cloudpickle then asks every module for it, which takes 50 ms."""
     if issubclass(type(obj), (type, FunctionType)) and getattr(obj, "__module__", None) is None:
         first, *rest = (name or obj.__qualname__).split(".")
         if not any(rest or names.get(first) is obj for names in _modules_with(first, len(sys.modules))):
             return False
-    return bool(cloudpickle._should_pickle_by_reference(obj, name))
+    return bool(cloudpickle._should_pickle_by_reference(obj, name)) and not is_made_late(obj)
 
 
 @functools.lru_cache(maxsize=1024)

@@ -25,6 +25,7 @@ from nbos_kernel.internal.settings.callbacks import Callbacks
 from nbos_kernel.internal.settings.descriptors import BareDescriptors
 from nbos_kernel.internal.settings.keras_seed import KerasSeed
 from nbos_kernel.internal.settings.odd_names import OddNames
+from nbos_kernel.internal.settings.referred import REFERRED
 from nbos_kernel.kinds.cython_cells import CythonCells
 from nbos_kernel.kinds.figures import Pyplot
 from nbos_kernel.kinds.logs import Logging
@@ -205,6 +206,7 @@ class Session:
             "gc.garbage": gc.garbage,
             "gc.callbacks": gc.callbacks,
             **nans(),
+            **self.libraries.referred.tags,
             **self.libraries.held,
         }
         parts = None if self._parts is None else self._parts.tags()
@@ -213,6 +215,12 @@ class Session:
             self._tagged = (parts, ids)
             self._tags = _Tags(self._hold, {**(parts or {}), **{tag: obj for tag, obj in tagged.items() if obj is not None}})
         return self._tags
+
+    def with_dropped_names(self) -> set[str]:
+        """The members whose stored groups may name an object of a library that now has to travel by value."""
+        referred = self.libraries.referred
+        has_dropped, referred.has_dropped = referred.has_dropped, False
+        return {member for member, group in self.groups.by_member.items() if group.facts.by_name} if has_dropped else set()
 
     def _hold(self, tag: str) -> Any:
         found = self.libraries.hold(tag)
@@ -244,6 +252,6 @@ class _Tags(dict[str, Any]):
         self._hold = hold
 
     def __missing__(self, tag: str) -> Any:
-        if not tag.startswith(HELD):
+        if not tag.startswith((HELD, REFERRED)):
             raise KeyError(tag)
         return self._hold(tag)

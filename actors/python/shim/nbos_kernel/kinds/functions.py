@@ -151,6 +151,8 @@ def shown_as(func: types.FunctionType) -> tuple[str, str] | None:
     path = _decorated(name, len(func.__globals__)).get(id(func))
     if path is None:
         return exports.find(func, name)
+    if (name, path.partition(".")[0]) in cloudpickle.MADE_LATE:
+        return None
     try:
         return (name, path) if ORIGINALS.get(name, path) is func else None
     except (AttributeError, ImportError):

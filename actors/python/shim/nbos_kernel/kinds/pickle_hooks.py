@@ -65,11 +65,16 @@ class Hooks(NamedTuple):
 def of(cls: type) -> Hooks | None:
     """None when none of the rules can apply to its instances."""
     definers = [next((base for base in cls.__mro__ if name in vars(base)), object) for name in (*HOOKS, "__del__")]
-    *pickles, frees = (library_of(base) is not None for base in definers)
+    *pickles, frees = (library_of(it) is not None for it in map(_author, definers, (*HOOKS, "__del__")))
     # The hook of a counter leaves out the attributes of its subclasses.
     pickles.append(issubclass(cls, Counter) and library_of(cls) is not None)
     found = Hooks(any(pickles), frees or is_notebook_class(definers[-1]))
     return found if any(found) else None
+
+
+def _author(cls: type, hook: str) -> Any:
+    """A class that a library generates may name no module, but its methods do."""
+    return cls if type.__getattribute__(cls, "__module__") is not None else vars(cls)[hook]
 
 
 @functools.lru_cache(maxsize=4096)

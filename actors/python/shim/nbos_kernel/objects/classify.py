@@ -137,7 +137,7 @@ def is_notebook_class(cls: type) -> bool:
             return False
     except Exception:  # noqa: BLE001 - a metaclass may refuse anything
         return True
-    if cls.__module__ in cloudpickle.PICKLE_BY_VALUE_MODULES:
+    if cls.__module__ in cloudpickle.PICKLE_BY_VALUE_MODULES or cloudpickle.is_made_late(cls):
         return True
     if exports.find(cls, cls.__module__) is not None:
         return False

@@ -13,6 +13,7 @@ import importlib
 import itertools
 import operator
 import pathlib
+import pickle
 import random
 import sys
 import threading
@@ -88,6 +89,25 @@ def find(path: Path) -> Any:
     return it
 
 
+def is_at(path: Path, it: Any) -> bool:
+    try:
+        return path[0] in sys.modules and find(path) is it
+    except LookupError:
+        return False
+
+
+def tag_of(path: Path) -> str | None:
+    """The text that pickles have for a path, if `path_in` can read it."""
+    if all(how in (ATTRIBUTE, ITEM) and type(key) is str and ":" not in key for how, key in path[1]):
+        return ":".join([path[0], *("[" * (how == ITEM) + key for how, key in path[1])])
+    return None
+
+
+def path_in(tag: str) -> Path:
+    module, *names = tag.split(":")
+    return module, tuple((ITEM, it[1:]) if it[:1] == "[" else (ATTRIBUTE, it) for it in names)
+
+
 def maker_of(holder: Any, name: Any) -> FunctionType | None:
     """The function of a module that has this form: ``if NAME is None: NAME = State()``, and then ``return NAME``."""
     for it in list(vars(holder).values()) if is_a(holder, ModuleType) else ():
@@ -103,11 +123,12 @@ def path_of(it: Any) -> Path | None:
         name = it.__name__
         return (name, ()) if sys.modules.get(name) is it else None
     is_named = is_a(it, type, FunctionType)
-    home = sys.modules.get(str((it if is_named else type(it)).__module__))
+    # A submodule that Rust has made knows only the last part of its name.
+    home = sys.modules.get(module := str((it if is_named else type(it)).__module__))
     if home is None:
         return None
     names = it.__qualname__.split(".") if is_named else [name for name, value in list(vars(home).items()) if value is it][:1]
-    path = home.__name__, tuple((ATTRIBUTE, name) for name in names)
+    path = (home.__name__ if sys.modules.get(home.__name__) is home else module), tuple((ATTRIBUTE, name) for name in names)
     with suppress(LookupError):
         return path if find(path) is it else None
     return None
@@ -144,6 +165,12 @@ def count_of(it: Any) -> Any:
     return count if type(count) is itertools.count else None
 
 
+def is_of_numpy(cls: type) -> bool:
+    """Whether it is one of numpy's two classes of random generators."""
+    names = attributes(sys.modules.get("numpy.random"))
+    return cls is names.get("RandomState") or cls is names.get("Generator")
+
+
 def _table(holder: Any) -> Any:
     return collections.OrderedDict if is_a(holder, collections.OrderedDict) else dict
 
@@ -158,6 +185,8 @@ def get(holder: Any, how: str, key: Any) -> Any:
             return holder.__closure__[key].cell_contents
         if how == CONTEXT:
             return holder.get()
+        if how == STATE and is_of_numpy(type(holder)):
+            return pickle.dumps(holder.get_state(legacy=False) if hasattr(holder, "get_state") else holder.bit_generator.state, 5)
         if how == STATE:
             return holder.getstate() if (count := count_of(holder)) is None else int(repr(count)[len("count(") : -1])
         return tuple((container_of(type(holder)) or tuple).__iter__(holder)) if how == CONTENT else dict.get(holder, key, MISSING)
@@ -179,6 +208,10 @@ def put(holder: Any, how: str, key: Any, value: Any) -> None:
                 holder.reset(_TOKENS.pop(holder))
     elif how == STATE and (count := count_of(holder)) is not None:
         collections.deque(itertools.islice(count, max(0, value - get(holder, how, key))), maxlen=0)
+    elif how == STATE and hasattr(holder, "bit_generator"):
+        holder.bit_generator.state = pickle.loads(value)
+    elif how == STATE and is_of_numpy(type(holder)):
+        holder.set_state(pickle.loads(value))
     elif how == STATE:
         holder.setstate(value)
     elif how == CELL:
@@ -205,7 +238,7 @@ def is_holder(it: Any) -> bool:
 
 def holds(cls: type) -> bool:
     """Whether an instance is a container, a context variable, a random generator, or an object whose attributes can be options."""
-    if cls in _CONTAINERS or cls in (contextvars.ContextVar, random.Random):
+    if cls in _CONTAINERS or cls in (contextvars.ContextVar, random.Random) or is_of_numpy(cls):
         return True
     if issubclass(cls, (type, ModuleType, enum.Enum)) or type(home := getattr(cls, "__module__", None)) is not str:
         return False

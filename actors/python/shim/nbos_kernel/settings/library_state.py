@@ -23,10 +23,12 @@ from dataclasses import dataclass
 from types import FunctionType, ModuleType
 from typing import Any
 
+from nbos_kernel.compat import cloudpickle
 from nbos_kernel.internal.settings import verdicts
 from nbos_kernel.internal.settings.census import Change
 from nbos_kernel.internal.settings.held_code import Held
 from nbos_kernel.internal.settings.observer import Observer
+from nbos_kernel.internal.settings.referred import REFERRED
 from nbos_kernel.internal.settings.verdicts import Verdict
 from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.objects.libraries import KNOWN, library_of
@@ -74,6 +76,11 @@ class _Place:
     rank: int = 0
     is_counter: bool = False
 
+    def __post_init__(self) -> None:
+        if self.original is MISSING and self.how == ATTRIBUTE and type(self.holder) is ModuleType:
+            if not verdicts.fills_itself(self.holder):
+                cloudpickle.MADE_LATE.add((self.path[0], self.key))
+
 
 class LibraryState(Setting):
     """`why_not` tells why a value cannot travel, or None. `apart` gives the identities of the objects in the session's groups, `with_pins`
@@ -93,7 +100,7 @@ class LibraryState(Setting):
         self._shell, self._namespace = shell, shell.user_ns
         self._why_not, self._apart, self._with_pins, self._check = why_not, apart, with_pins, check
         self._observer = Observer(self._namespace, apart)
-        self._census = self._observer.census
+        self._census, self.referred = self._observer.census, self._observer.referred
         # The idle kernel does not run in the context of cells.
         self._context = contextvars.copy_context()
         self._places: dict[str, _Place] = {}
@@ -162,6 +169,7 @@ class LibraryState(Setting):
             self._take(library, judged[library], changes)
         for member, place in list(self._places.items()):
             self._read(member, place)
+        self.referred.settle(changes, {(id(it.holder), it.how, it.key) for it in self._places.values()})
         for name, it in list(self.held.items()):
             with suppress(LookupError):
                 home = self._paths[id(it)][0]
@@ -199,14 +207,14 @@ class LibraryState(Setting):
                     self._share(self._path_of(value))
 
     def _share(self, path: Path | None) -> None:
-        ways = (ATTRIBUTE,) if Context.has_older_nodes else (ATTRIBUTE, ITEM)
-        if path is not None and all(how in ways and type(key) is str and ":" not in key for how, key in path[1]):
-            self.hold(HELD + ":".join([path[0], *("[" * (how == ITEM) + key for how, key in path[1])]))
+        if path is not None and (tag := holders.tag_of(path)) and not (Context.has_older_nodes and ITEM in dict(path[1])):
+            self.hold(HELD + tag)
 
     def hold(self, name: str) -> Any:
         """The object that pickles call by this name."""
-        module, *names = name.removeprefix(HELD).split(":")
-        path = module, tuple((ITEM, it[1:]) if it[:1] == "[" else (ATTRIBUTE, it) for it in names)
+        if name.startswith(REFERRED):
+            return self.referred.hold(name)
+        path = holders.path_in(name.removeprefix(HELD))
         found = holders.find(path)
         self._paths.pop(id(self.held.get(name)), None)
         self.held = {other: it for other, it in self.held.items() if it is not found} | {name: found}
@@ -244,6 +252,8 @@ class LibraryState(Setting):
             idle[_root(change)] += verdict <= Verdict.ALONG and bool(change.path[1])
             if change.library not in self._observer.used and verdict >= Verdict.LIKELY:
                 verdict = Verdict(verdict - 1) if verdict is not Verdict.GIVEN else verdict
+            if change.how == holders.STATE and self.referred.has(change.holder):
+                verdict = max(verdict, Verdict.GIVEN)  # the generator of a variable travels without a seed too
             if change.place in known:
                 known[change.place].is_counter = False
                 yield change, max(verdict, Verdict.GIVEN)

@@ -9,6 +9,7 @@ on that dictionary and its classes travel under their tracker ids. Modules of in
 from __future__ import annotations
 
 import functools
+import functools
 import importlib
 import importlib.machinery
 import importlib.util
@@ -81,7 +82,7 @@ class Tracked:
         if known is None and _may_travel(type(module)) and sys.modules.get(_name(module)) is not module:
             # Also one of an installed package that the notebook took out of ``sys.modules``, to load it again.
             if not _is_compiled(module) and not _name(module).startswith(_FOREIGN) and not _has_renamed_itself(module):
-                known = self.track(module)
+                known = None if place_of_part(module) else self.track(module)
         return known
 
     def of_globals(self, names: dict[str, Any]) -> str | None:
@@ -148,6 +149,8 @@ def reduced(it: ModuleType) -> Any:
     identity = TRACKED.identity(it)
     if identity is not None:
         return module, (identity, _name(it))
+    if sys.modules.get(_name(it)) is not it and (place := place_of_part(it)):
+        return rebuild.singleton, place
     return (library, (_name(it),)) if isinstance(sys.modules.get(_name(it)), ModuleType) else None
 
 
@@ -337,7 +340,7 @@ def is_own_module(name: Any, module: Any) -> bool:
     if loader is not None and not type(loader).__module__.startswith(_LOADERS) and not is_made_here(type(loader)):
         return False  # made by a library, out of nothing
     if getattr(module, "__spec__", None) is None:
-        if any(type(it) is type(len) and it.__module__ == name for it in list(vars(module).values())):
+        if place_of_part(module) or any(type(it) is type(len) and it.__module__ == name for it in list(vars(module).values())):
             return False  # compiled code has made it
         # Packages make submodules at run time, too, as torch's compiler does from the files of its cache.
         parent = sys.modules.get(name.partition(".")[0])
@@ -373,6 +376,23 @@ def _has_renamed_itself(module: ModuleType) -> bool:
     """Whether Python's own module is loaded under another name than it shows, as ``_collections_abc`` is."""
     name = getattr(vars(module).get("__spec__"), "name", "")
     return name in sys.stdlib_module_names and sys.modules.get(name) is module
+
+
+def place_of_part(module: ModuleType) -> tuple[str, str] | None:
+    """The extension that has made this submodule, and its path there. One from Rust has a name that no import finds."""
+    return _parts_of_extensions(len(sys.modules)).get(id(module)) if vars(module).get("__spec__") is None else None
+
+
+@functools.lru_cache(maxsize=1)
+def _parts_of_extensions(_count: int) -> dict[int, tuple[str, str]]:
+    found: dict[int, tuple[str, str]] = {}
+    work = [(home, "", it) for home, it in list(sys.modules.items()) if type(it) is ModuleType and _is_compiled(it)]
+    for home, path, above in work:
+        for name, it in list(vars(above).items()) if home not in sys.stdlib_module_names else ():
+            if type(it) is ModuleType and vars(it).get("__spec__") is None and _name(it).rpartition(".")[2] == name and id(it) not in found:
+                found[id(it)] = home, path + name
+                work.append((home, f"{path}{name}.", it))
+    return found
 
 
 def _is_compiled(module: ModuleType) -> bool:

@@ -63,7 +63,7 @@ class Role(enum.IntEnum):
     # A weak reference can lead to it.
     WATCHABLE = 2
     MUTABLE = 3
-    # It can change, and refers to no other object.
+    # The instance can change, and refers to no other object.
     OPAQUE = 4
 
 

@@ -47,20 +47,13 @@ class Aliases:
 
     def changes(self) -> Iterator[Change]:
         for path, (table, before) in list(self._tables.items()):
-            if not _is_at(path, table):
+            if not holders.is_at(path, table):
                 # The notebook has put another table there, so its variable has the old one alone.
                 del self._tables[path]
                 self.new = [it for it in self.new if it != path]
             elif found := [change for change, _ in glance.differences(path, table, before)]:
                 self._tables[path] = table, table.copy()
                 yield from found
-
-
-def _is_at(path: Path, table: Any) -> bool:
-    try:
-        return path[0] in sys.modules and holders.find(path) is table
-    except LookupError:
-        return False
 
 
 def _is_flat(table: Any) -> bool:

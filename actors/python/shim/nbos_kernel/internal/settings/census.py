@@ -19,6 +19,7 @@ from dataclasses import dataclass, field
 from types import FunctionType, MethodWrapperType, ModuleType
 from typing import Any, NamedTuple
 
+from nbos_kernel.compat.numpy import global_generator
 from nbos_kernel.internal.objects import scanner
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.libraries import KNOWN, library_of
@@ -240,8 +241,8 @@ def _parts(it: Any) -> list[tuple[str, Any]]:
         return [(CONTEXT, it)]
     if holders.count_of(it) is not None:
         return [(STATE, it)]
-    if cls is random.Random:
-        return [] if it is vars(random)["seed"].__self__ else [(STATE, it)]
+    if cls is random.Random or holders.is_of_numpy(cls):
+        return [] if it is vars(random)["seed"].__self__ or it is global_generator() else [(STATE, it)]
     if issubclass(cls, type):
         return [(ATTRIBUTE, gc.get_referents(type.__getattribute__(it, "__dict__"))[0])] if library_of(it) else []
     base = holders.container_of(cls)
@@ -250,6 +251,11 @@ def _parts(it: Any) -> list[tuple[str, Any]]:
         # An object may get another dictionary.
         found.append((ATTRIBUTE, (it, own) if gc.is_tracked(it) and not base and not is_a(it, ModuleType) else own))
     return [*found, (ATTRIBUTE, it)] if holders.slots(cls) else found
+
+
+def places_in(holder: Any) -> Iterator[tuple[str, Any, Any]]:
+    """The way, the key and the value of each."""
+    return ((how, *item) for how, live in _parts(holder) for item in _copy(holder, how, live).items())
 
 
 def _copy(holder: Any, how: str, live: Any) -> dict[Any, Any]:

@@ -22,6 +22,7 @@ from nbos_kernel.internal.settings.census import Census, Change
 from nbos_kernel.internal.settings.glance import Glance
 from nbos_kernel.internal.settings.held_code import Held, HeldCode
 from nbos_kernel.internal.settings.own_code import OwnCode, Piece, copy_of
+from nbos_kernel.internal.settings.referred import Referred
 from nbos_kernel.internal.settings.verdicts import Evidence
 from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.objects.libraries import KNOWN, library_of
@@ -37,6 +38,7 @@ class Observer:
     def __init__(self, namespace: dict[str, Any], apart: Callable[[], Container[int]]) -> None:
         self._namespace = namespace
         self.census, self.aliases, self._apart = Census(apart), Aliases(), apart
+        self.referred = Referred(self.census)
         # The libraries that code of the notebook has named in this process, and those of the cell.
         self.used: set[str] = set()
         self._named: set[str] = set()
@@ -93,7 +95,7 @@ class Observer:
     def arm(self, scope: Scope) -> None:
         self._is_armed = True
         if self._is_new:
-            self.used |= self.libraries(list(self._namespace)) - KNOWN
+            self.used |= (self.libraries(list(self._namespace)) | self.referred.libraries()) - KNOWN
             self._is_new = False
         self._use(list(self._namespace) if scope.everything else scope.names - scope.far)
         # A frame of pandas holds objects of pyarrow, which is no reason for a census.
@@ -207,6 +209,9 @@ class Observer:
             self.settle(check if scope.deep else lambda: None)
         if (scope.deep or self._has_run and self._named) and not self._has_imported and not self._has_loaded:
             self._collect()
+        self.referred.find(values)
+        if self._has_run and not self._has_imported and not self._has_loaded and (referred := self.referred.libraries()):
+            self._collect(referred)
         found, self._found, self._named, self._is_judged = self._found, {}, set(), True
         return [it for it in found.values() if it.row is None or not holders.is_same(it.how, it.before, it.now)]
 

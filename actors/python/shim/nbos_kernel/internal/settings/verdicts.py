@@ -74,6 +74,8 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     if how == holders.STATE:
         # Without a seed, any state is as good as another. A fork must not draw the same names and keys as its origin.
         is_seeded = holders.count_of(holder) is None and any("seed" in str(it).lower() for it in (*cell.names, *cell.constants))
+        # A generator of numpy draws samples, and has often got its seed at the import.
+        is_seeded = is_seeded or (holders.is_of_numpy(type(holder)) and change.row is not None and change.row.anchor is None)
         return Verdict.MEANT if is_seeded and not is_fresh and not Context.has_older_nodes else Verdict.OWN
     if how == ITEM and holders.count_of(now) is not None and not is_fresh:
         return Verdict.MEANT
@@ -115,7 +117,7 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     parts = inside((key, added) if how == ITEM else added, lambda it: ends(it) or cell.has(it), _MOST_NEAR)
     is_given = any(map(cell.has, parts))
     if how == ATTRIBUTE and before is MISSING and not is_called and not is_fresh:
-        if type(holder) is ModuleType and not code.setters and cell.has_word(key) and not _fills_itself(holder):
+        if type(holder) is ModuleType and not code.setters and cell.has_word(key) and not fills_itself(holder):
             # The name comes from the cell, as with a function that defines units or colours.
             return Verdict.GIVEN
         # Modules load their parts on demand, and so do cached properties.
@@ -147,7 +149,7 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     return Verdict.LIKELY if is_small or not is_new or code.setters and not is_table or how == CONTEXT else Verdict.ALONG
 
 
-def _fills_itself(module: ModuleType) -> bool:
+def fills_itself(module: ModuleType) -> bool:
     """Whether the module's ``__getattr__`` may store its answers. Many only warn of old names."""
     hook = vars(module).get("__getattr__")
     return not {"setattr", "globals", "vars", "__dict__"}.isdisjoint(hook.__code__.co_names) if type(hook) is FunctionType else bool(hook)
@@ -168,7 +170,7 @@ def is_numbering(change: Change) -> bool:
         return False
     if change.how == holders.STATE:
         return True
-    _, code = _writers(change, list(_upwards(row)))
+    code = writers_of(change)
     return "-=" not in code.ends and (code.numbers or (row.parent is None and code.ends >= {"+=", "use"}))
 
 
@@ -198,7 +200,7 @@ def marks_as_done(change: Change, verdict: Verdict, filled: list[Change], cell: 
     name, code = _writers(change, list(_upwards(row)))
     if not cell.names.isdisjoint((name, name.lstrip("_"), *code.users)) or (how != ATTRIBUTE and id(holder) in cell.objects):
         return False
-    codes = [_writers(it, list(_upwards(it.row)))[1] for it in near]
+    codes = map(writers_of, near)
     fillers = {function for it in codes for function in (it.fillers | it.setters if verdict is Verdict.LIKELY else it.fillers)}
     if now is MISSING or (how == CONTENT and not list(_added(before, now))):
         return not fillers.isdisjoint(code.users)
@@ -215,7 +217,7 @@ def is_named_as_own(name: str) -> bool:
 
 def is_mirror(change: Change) -> bool:
     """Whether the place is in a table that only mirrors a registry of compiled code."""
-    return change.how == ITEM and change.row is not None and _writers(change, list(_upwards(change.row)))[1].tells_compiled_code
+    return change.how == ITEM and change.row is not None and writers_of(change).tells_compiled_code
 
 
 def drawn_constant(parts: list[Any], library: str) -> str | None:
@@ -248,6 +250,10 @@ def _upwards(row: Row | None) -> Iterator[Row]:
     while row is not None:
         yield row
         row = row.parent
+
+
+def writers_of(change: Change) -> writers.Writers:
+    return _writers(change, list(_upwards(change.row)))[1]
 
 
 def _writers(change: Change, rows: list[Row]) -> tuple[str, writers.Writers]:
