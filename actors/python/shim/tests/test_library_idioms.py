@@ -58,9 +58,11 @@ def test_a_library_gives_no_id_twice(tmp_path):
     check_beside_plain([with_library(tmp_path, IDS), new, MOVE, new, MOVE, new, CRASH, new, "lib.reset()", new, MOVE, new, CRASH, new])
 
 
-def test_ids_that_a_library_counts_for_each_object_pin_it(tmp_path):
+def test_ids_that_a_library_counts_for_each_object_go_on_unless_the_objects_are_many(tmp_path):
+    start, asking = [with_library(tmp_path, IDS), "class Mine(lib.Agent): pass", "model = lib.Model()"], "Mine(model).id"
+    check_beside_plain([*start, asking, MOVE, asking, MOVE, asking, CRASH, asking])
     with moving() as session:
-        session.run(with_library(tmp_path, IDS), "class Mine(lib.Agent): pass", "model = lib.Model(); Mine(model).id")
+        session.run(*start, "for _ in range(101): Mine(lib.Model())")
         assert session.touches("Mine(model)") == ["lib.*"] and len(session.notices) == 1
 
 
@@ -137,17 +139,23 @@ usual = Converter()
     check_beside_plain([with_library(tmp_path, source), "lib.usual.teach(complex, lambda it: 'c')", MOVE, asking, CRASH, asking])
 
 
-def test_a_store_that_finds_names_by_their_objects_pins_its_library(tmp_path):
+def test_a_store_that_finds_names_by_their_objects_moves_while_it_is_small(tmp_path):
     source = """
 class Weight: pass
 _weights, _names = {}, {}
 def _keep(name):
     _weights[name] = made = Weight()
     _names[made] = name
-def step(): _keep("w")
+def step(count):
+    for _ in range(count): _keep(f"w{len(_weights)}")
+def clear(): _weights.clear(); _names.clear()
+def show(): return [_names[it] for it in _weights.values()], list(_names.values())
 """
+    importing, asking = with_library(tmp_path, source), "lib.show()"
+    steps = ["lib.step(2)", MOVE, asking, "lib.step(1)", MOVE, asking, "lib.clear()", MOVE, asking, "lib.step(1)", CRASH, asking]
+    check_beside_plain([importing, *steps])
     with moving() as session:
-        session.run(with_library(tmp_path, source), "lib.step()")
+        session.run(importing, "lib.step(101)")
         assert session.pinned() == ["lib.*"]
 
 

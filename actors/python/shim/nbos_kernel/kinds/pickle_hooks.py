@@ -111,7 +111,7 @@ def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
     if not native and _names_its_function(type(obj), attributes, reduced[1]):
         return by_attributes(obj)
     given = {id(it): it for it in contents((arguments, state), 3)}
-    missing = {name: value for name, value in attributes.items() if not _is_given(name, value, state, given)}
+    missing = {name: value for name, value in attributes.items() if not _is_given(name, attributes, state, given)}
     if not (missing or native or reduced[1][1:]) and attributes and make in _BARE:
         return reduced
     computed = _computed(type(obj), make)
@@ -213,9 +213,9 @@ def contents(value: Any, depth: int) -> list[Any]:
     return found
 
 
-def _is_given(name: str, value: Any, state: Any, given: dict[int, Any]) -> bool:
+def _is_given(name: str, attributes: dict[str, Any], state: Any, given: dict[int, Any]) -> bool:
     """Whether the hook has given the attribute, as it is or in another form."""
-    table = state[0] if type(state) is tuple and state else state
+    value, table = attributes[name], state[0] if type(state) is tuple and state else state
     if type(table) is dict and name in table:
         there = table[name]
         if there is value:
@@ -223,6 +223,10 @@ def _is_given(name: str, value: Any, state: Any, given: dict[int, Any]) -> bool:
         if type(there) in (int, float, bool) and type(value) is type(there):
             return bool(there == value)
         return not (there is None or type(there) in _CONTAINERS and not there and type(value) is type(there) and value)
+    # The state has the value as another attribute, which says nothing about this one.
+    if type(table) is dict and type(value) not in ATOMS and id(value) in given:
+        if any(it is value and table.get(other) is value for other, it in attributes.items()):
+            return False
     # Equal small numbers are one object, so that one of them in the hook's answer proves nothing.
     return id(value) in given and type(value) not in (int, bool, type(None))
 

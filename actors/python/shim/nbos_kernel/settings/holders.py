@@ -9,7 +9,9 @@ import collections
 import contextvars
 import enum
 import functools
+import gc
 import importlib
+import inspect
 import itertools
 import operator
 import pathlib
@@ -35,6 +37,8 @@ from nbos_kernel.settings.patches import key_of_attribute
 ATTRIBUTE, ITEM, CELL, CONTENT, CONTEXT = "attribute", "item", "cell", "content", "context"
 # The place is the state of a random generator, or the next number of an `itertools.count`.
 STATE = "state"
+# The place is the object that a function without parameters keeps in its `functools.cache`.
+RESULT = "result"
 Step = tuple[str, Any]
 # A module, and the steps from there.
 Path = tuple[str, tuple[Step, ...]]
@@ -42,6 +46,9 @@ Path = tuple[str, tuple[Step, ...]]
 # Packages of the standard library in whose objects libraries keep options.
 _BAGS = frozenset({"types", "argparse", "collections", "_thread", "configparser"})
 _CONTAINERS = (dict, list, set, collections.deque)
+CACHED = type(functools.cache(int))
+_COUNTS = frozenset(map(id, (itertools.count, types.MethodWrapperType)))
+_UNUSUAL = inspect.CO_VARARGS | inspect.CO_VARKEYWORDS | inspect.CO_GENERATOR | inspect.CO_COROUTINE
 _NO_ATTRIBUTES: Any = types.MappingProxyType({})
 # A plain value consists of so many objects at most.
 _PLAIN_SIZE = 1000
@@ -61,13 +68,16 @@ def text_of(path: Path) -> str:
 def _step_text(how: str, key: Any) -> str:
     if how in (ITEM, CELL):
         return f"[{_name_of(key)}]"
-    if how == CONTEXT:
-        return ".get()"
+    if how in (CONTEXT, RESULT):
+        return ".get()" if how == CONTEXT else "()"
     return "" if how in (CONTENT, STATE) else f".{key}" if how == ATTRIBUTE else "." + ".".join(key)
 
 
 def _name_of(key: Any) -> str:
-    return f"{key.__module__}.{key.__qualname__}" if is_a(key, type, FunctionType) else repr(key)
+    """The text of an object that is hashed by its address may be long, and may need a GPU."""
+    if is_a(key, type, FunctionType):
+        return f"{key.__module__}.{key.__qualname__}"
+    return repr(key) if is_key(key) or hash(key) not in (id(key), object.__hash__(key)) else f"<{type(key).__name__} {id(key):x}>"
 
 
 def is_key(key: Any) -> bool:
@@ -82,6 +92,8 @@ def find(path: Path) -> Any:
         holder, it = it, get(it, how, key)
         if it is None and is_a(holder, ModuleType):
             it = MISSING if (maker := maker_of(holder, key)) is None else maker()
+        if it is MISSING and how == RESULT:
+            it = holder()
         if it is MISSING and how == ATTRIBUTE and is_a(holder, ModuleType):
             it = getattr(holder, key, MISSING)  # a module that loads its parts when they are asked for
         if it is MISSING:
@@ -165,6 +177,39 @@ def count_of(it: Any) -> Any:
     return count if type(count) is itertools.count else None
 
 
+def count_in(it: Any) -> Any:
+    """As `count_of`, but also the one from which a function, a partial, a `map` or a generator expression draws."""
+    cls = type(it)
+    if cls is FunctionType:
+        parts = gc.get_referents(it.__defaults__, it.__kwdefaults__, *(it.__closure__ or ()))
+    elif cls is types.GeneratorType:
+        parts = gc.get_referents(it) if it.__name__ == "<genexpr>" else []
+    else:
+        parts = it.args if cls is functools.partial else gc.get_referents(gc.get_referents(it)[0]) if cls is map else [it]
+    return None if _COUNTS.isdisjoint(map(id, map(type, parts))) else next(filter(None, map(count_of, parts)), None)
+
+
+def keeps_result(it: Any) -> bool:
+    """Whether it is a cached function without parameters, such as ``get_settings``."""
+    function = vars(it).get("__wrapped__") if type(it) is CACHED else None
+    if type(function) is not FunctionType or function.__closure__ or library_of(function) is None:
+        return False
+    code = function.__code__
+    return not (code.co_argcount or code.co_kwonlyargcount or code.co_flags & _UNUSUAL)
+
+
+def _put_result(cached: Any, value: Any) -> None:
+    """Only a call fills a cache, so the function has other code for a moment."""
+    cached.cache_clear()
+    if value is not MISSING:
+        function, code = cached.__wrapped__, cached.__wrapped__.__code__
+        function.__code__, function.__defaults__ = (lambda it: it).__code__, (value,)
+        try:
+            cached()
+        finally:
+            function.__code__, function.__defaults__ = code, None
+
+
 def is_of_numpy(cls: type) -> bool:
     """Whether it is one of numpy's two classes of random generators."""
     names = attributes(sys.modules.get("numpy.random"))
@@ -185,10 +230,12 @@ def get(holder: Any, how: str, key: Any) -> Any:
             return holder.__closure__[key].cell_contents
         if how == CONTEXT:
             return holder.get()
+        if how == RESULT:
+            return result if holder.cache_info().currsize and is_holder(result := holder()) else MISSING
         if how == STATE and is_of_numpy(type(holder)):
             return pickle.dumps(holder.get_state(legacy=False) if hasattr(holder, "get_state") else holder.bit_generator.state, 5)
         if how == STATE:
-            return holder.getstate() if (count := count_of(holder)) is None else int(repr(count)[len("count(") : -1])
+            return random.Random.getstate(holder) if (count := count_in(holder)) is None else int(repr(count)[len("count(") : -1])
         return tuple((container_of(type(holder)) or tuple).__iter__(holder)) if how == CONTENT else dict.get(holder, key, MISSING)
     except (AttributeError, LookupError, TypeError, ValueError):
         return MISSING
@@ -206,14 +253,16 @@ def put(holder: Any, how: str, key: Any, value: Any) -> None:
         else:
             with suppress(KeyError, ValueError):  # a cell has set it, or another context
                 holder.reset(_TOKENS.pop(holder))
-    elif how == STATE and (count := count_of(holder)) is not None:
+    elif how == STATE and (count := count_in(holder)) is not None:
         collections.deque(itertools.islice(count, max(0, value - get(holder, how, key))), maxlen=0)
-    elif how == STATE and hasattr(holder, "bit_generator"):
+    elif how == STATE and is_of_numpy(type(holder)) and hasattr(holder, "bit_generator"):
         holder.bit_generator.state = pickle.loads(value)
     elif how == STATE and is_of_numpy(type(holder)):
         holder.set_state(pickle.loads(value))
     elif how == STATE:
-        holder.setstate(value)
+        random.Random.setstate(holder, value)
+    elif how == RESULT:
+        _put_result(holder, value)
     elif how == CELL:
         holder.__closure__[key].cell_contents = value
     elif value is MISSING and get(holder, how, key) is MISSING:

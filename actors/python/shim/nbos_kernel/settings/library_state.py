@@ -52,6 +52,8 @@ STAYS = ".*"
 
 # A table with more new entries is no table of options: if the cell has meant to change it, and if not.
 _MOST_MEANT, _MOST_OTHER = 500, 50
+# Each object that travels as a key is looked at after later cells, so a table with more of them pins its library.
+_MOST_KEYS = 100
 # A value that the cell has not meant to set travels up to this size.
 _MOST_BYTES = 1 << 18
 # How a member has its value: as it is, as a pickle of plain data, as the name of an attribute of a module, or not at all.
@@ -80,6 +82,10 @@ class _Place:
         if self.original is MISSING and self.how == ATTRIBUTE and type(self.holder) is ModuleType:
             if not verdicts.fills_itself(self.holder):
                 cloudpickle.MADE_LATE.add((self.path[0], self.key))
+
+    def is_of(self, change: Change) -> bool:
+        """The keys are compared as a table does it, because tensors compare by element."""
+        return self.holder is change.holder and self.how == change.how and self.key in {change.key}
 
 
 class LibraryState(Setting):
@@ -230,7 +236,7 @@ class LibraryState(Setting):
         counts = collections.Counter(holder for holder, how, _ in known.keys() | {it.place for it in changes} if how == ITEM)
         # A compiler fills thousands of places. After many of those, only the cell's own things count there.
         idle = collections.Counter[Any]()
-        entries = {(id(it.key), id(it.now)) for it in changes if it.how == ITEM and type(it.key) is str and not holders.is_fixed(it.now)}
+        stored = verdicts.in_stores(changes)
         for change in changes:
             row = change.row
             if row is None:
@@ -244,11 +250,12 @@ class LibraryState(Setting):
             if counts[id(change.holder)] <= _MOST_OTHER and verdicts.is_numbering(change):
                 self._add(change.library, change, Verdict.GIVEN).is_counter = True
                 continue
-            if idle[_root(change)] > _MOST_OTHER and not (cell.has(change.key) or cell.has(change.now) or change.key in cell.stores):
-                continue
+            if idle[_root(change)] > _MOST_OTHER and change.place not in stored:
+                if not (cell.has(change.key) or cell.has(change.now) or change.key in cell.stores):
+                    continue
             verdict = verdicts.judge(change, cell, self._is_old)
-            if verdict >= Verdict.ALONG and (id(change.now), id(change.key)) in entries:
-                verdict = Verdict.MEANT  # tables that lead from a name to an object and back are a store
+            if verdict >= Verdict.ALONG and change.place in stored:
+                verdict = Verdict.MEANT
             idle[_root(change)] += verdict <= Verdict.ALONG and bool(change.path[1])
             if change.library not in self._observer.used and verdict >= Verdict.LIKELY:
                 verdict = Verdict(verdict - 1) if verdict is not Verdict.GIVEN else verdict
@@ -301,16 +308,14 @@ class LibraryState(Setting):
             if verdict > Verdict.ALONG or verdict is Verdict.ALONG and _root(change) in led
         ]
         taken, spoiled = set(), set()
+        needed = {it.place for it in meant}
+        needed |= {it.place for it, verdict in wanted if verdict is Verdict.GIVEN and not _has_key(it) and _root(it) in map(_root, meant)}
+        has_key = {it.place: _has_key(it) or (it.place in needed and self._is_new_key(it)) for it, _ in wanted}
         for change, verdict in sorted(wanted, key=lambda it: -it[1]):
-            why = self._why_it_stays(change, verdict)
+            why = self._why_it_stays(change, verdict, has_key=has_key[change.place] or self._place_of(change) is not None)
             if why is None:
                 taken.add(change.place)
-            elif (
-                verdict is Verdict.MEANT
-                or verdict is Verdict.GIVEN
-                and not holders.is_key(change.key)
-                and _root(change) in map(_root, meant)
-            ):
+            elif change.place in needed:
                 if kept or library + STAYS not in self._own:
                     self.stay(library, why)
                     self._kept[library] = {it[0].place: it for it in wanted}
@@ -331,15 +336,22 @@ class LibraryState(Setting):
                 continue
             if place in taken and verdicts.marks_as_done(change, verdict, unfilled, self._observer.evidence):
                 continue
-            if place in taken and _has_key(change) and (verdict is Verdict.MEANT or _root(change) not in spoiled):
+            if place in taken and has_key[place] and (verdict is Verdict.MEANT or _root(change) not in spoiled):
                 self._census.leave(place)
                 self._add(library, change, verdict)
             elif change.how not in (ITEM, CONTENT):
                 self._census.follow(change)
 
-    def _why_it_stays(self, change: Change, verdict: Verdict) -> str | None:
-        if not _has_key(change) and change.now is not MISSING:
+    def _is_new_key(self, change: Change) -> bool:
+        """Whether the key can travel with its entry, as a weight does in a table of names. A copy of one of the library's would not do."""
+        is_new = change.how == ITEM and change.before is MISSING and change.now is not MISSING and not Context.has_older_nodes
+        return is_new and dict.__len__(change.holder) <= _MOST_KEYS and type(change.key) is not tuple and not self._is_old(change.key)
+
+    def _why_it_stays(self, change: Change, verdict: Verdict, *, has_key: bool) -> str | None:
+        if not has_key and change.now is not MISSING:
             return f"{holders.text_of(change.path)} has a key that means nothing in another process"
+        if Context.has_older_nodes and holders.RESULT in (change.how, *dict(change.path[1])):
+            return f"{holders.text_of(change.path)} is kept by a cached function"
         if verdicts.is_mirror(change):
             return f"{holders.text_of(change.path)} is kept in compiled code too"
         if change.now is MISSING or self._name_of(change.now, change.path, change.key) is not None:
@@ -380,14 +392,16 @@ class LibraryState(Setting):
         return None if found is None or (found[0], found[1][:-1]) == path and found[1][-1][1] == key else found
 
     def _forget(self, change: Change) -> None:
-        for member in [member for member, it in self._places.items() if (id(it.holder), it.how, it.key) == change.place]:
+        for member in [member for member, it in self._places.items() if it.is_of(change)]:
             self._drop(member)
+
+    def _place_of(self, change: Change) -> _Place | None:
+        return next((it for it in self._places.values() if it.is_of(change)), None)
 
     def _add(self, library: str, change: Change, verdict: Verdict) -> _Place:
         path, holder, how, key, before, *_ = change
-        for place in self._places.values():
-            if place.holder is holder and place.how == how and place.key == key:
-                return place
+        if (known := self._place_of(change)) is not None:
+            return known
         whole = holders.below(path, how, key)
         for member, place in list(self._places.items()):
             if place.path[0] == whole[0] and place.path[1][: len(whole[1])] == whole[1]:  # it was in the value that is replaced
@@ -426,7 +440,8 @@ class LibraryState(Setting):
         else:
             value = holders.get(holder, how, key)
             is_cache = place.verdict < Verdict.GIVEN and len(verdicts.inside(value, self._is_old)) >= verdicts.MOST_INSIDE
-            if is_cache or holders.is_patched(holder, how, key):
+            has_left = value is MISSING and place.original is MISSING and not holders.is_key(key)
+            if is_cache or has_left or holders.is_patched(holder, how, key):
                 self._drop(member)
                 return
             named = self._name_of(value, path, key)
@@ -458,7 +473,7 @@ class LibraryState(Setting):
             self._waiting[member] = f"{type(error).__name__}: {error}"
 
     def _write(self, member: str, path: Path, how: str, key: Any, form: str, value: Any) -> None:
-        for it in verdicts.inside(value, self._is_old):
+        for it in (key, *verdicts.inside(value, self._is_old)):
             if type(it) is Placeholder:
                 raise LookupError(repr(it))
         if form.startswith(_STAMPED):

@@ -5,6 +5,8 @@ from __future__ import annotations
 import dis
 import functools
 import pickle
+import random
+import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from types import FunctionType, MemberDescriptorType
@@ -19,6 +21,8 @@ from nbos_kernel.objects.classify import ATOMS, defines
 from nbos_kernel.objects.kind import full_name
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.objects.pins import Placeholder, pin_of
+from nbos_kernel.settings.holders import is_of_numpy
+from nbos_kernel.settings.modules import is_made_here
 
 # The text of an empty slot.
 _UNSET = "'<unset>'"
@@ -41,6 +45,8 @@ class Comparison:
         # The copies are kept, so that no other object gets their identities.
         self._equal: dict[tuple[str | int, int], Any] = {}
         self._steady: dict[type, bool] = {}
+        # The first pair of each original that must stay one object.
+        self._first: dict[str | int, Pair] = {}
         self._suspects: dict[str, str] = {}
 
     def differences(self) -> dict[str, str]:
@@ -57,7 +63,8 @@ class Comparison:
                 met[key] = pair[2]
                 if (where := self._compare(pair, work)) is not None:
                     # Only the hook of a holder can make two objects of one.
-                    suspects = self._classes_above(pair[4] if self._lost_alias(pair) else pair)
+                    starts = (pair[4], self._first.get(pair[1], pair)[4]) if self._lost_alias(pair) else (pair,)
+                    suspects = (it for start in starts for it in self._classes_above(start))
                     self._suspects[name + SUSPECTS] = "\n".join(dict.fromkeys(suspects))
                     return where
         self._equal |= met
@@ -109,9 +116,12 @@ class Comparison:
         return None
 
     def _lost_alias(self, pair: Pair) -> str | None:
-        """The variable that names the original, and does not name the copy."""
-        path, original, copy, *_ = pair
+        """The variable or path that leads to the original, and not to this copy."""
+        path, original, copy, is_cache, _ = pair
         name = self._names.get(original) if isinstance(original, int) else None
+        if name is None and isinstance(original, int) and not is_cache and "<" not in path and _is_made_to_change(copy):
+            first = self._first.setdefault(original, pair)
+            return None if first[2] is copy else first[0]
         return name if name and copy is not self._namespace.get(name, copy) and _can_change(type(copy)) and "<" not in path else None
 
     def _is_steady(self, copy: Any) -> bool:
@@ -167,6 +177,14 @@ def _is_value(cls: Any) -> bool:
 def _can_change(cls: Any) -> bool:
     """A tensor has a hash too, and compares by element."""
     return not _is_value(cls) or (defines(cls, "__dlpack__") and defines(cls, "__setitem__"))
+
+
+def _is_made_to_change(it: Any) -> bool:
+    """Whether it is a weight, a random generator, or an object of the user. Hooks may well duplicate the tables and parts of a library."""
+    cls: Any = type(it)
+    if issubclass(cls, getattr(sys.modules.get("torch.nn"), "Parameter", ())):
+        return True
+    return cls is random.Random or is_of_numpy(cls) or (is_made_here(cls) and _can_change(cls))
 
 
 def _may_be_in_one(cls: type, step: str, original: Node, copy: dict[str, Any]) -> bool:

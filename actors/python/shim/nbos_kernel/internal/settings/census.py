@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import collections
 import contextvars
+import functools
 import gc
 import itertools
 import operator
@@ -16,7 +17,7 @@ import sys
 from collections.abc import Callable, Container, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
-from types import FunctionType, MethodWrapperType, ModuleType
+from types import FunctionType, GeneratorType, MethodWrapperType, ModuleType
 from typing import Any, NamedTuple
 
 from nbos_kernel.compat.numpy import global_generator
@@ -25,7 +26,7 @@ from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.libraries import KNOWN, library_of
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.settings import collector, holders
-from nbos_kernel.settings.holders import ATTRIBUTE, CELL, CONTENT, CONTEXT, ITEM, STATE, Path
+from nbos_kernel.settings.holders import ATTRIBUTE, CELL, CONTENT, CONTEXT, ITEM, RESULT, STATE, Path
 from nbos_kernel.settings.modules import is_made_here, is_own_module
 
 # A longer table is data. The objects in it are not observed, and beyond the second length the table itself is not.
@@ -35,6 +36,8 @@ _MOST_LATE = 300
 # Holders so far below a module, or below such an object, are still observed.
 _DEEPEST = 6
 _TABLES = frozenset({dict, list, set, collections.OrderedDict, collections.defaultdict})
+# An instance of these classes is no holder of options, but may get a row.
+_OTHERS = frozenset(map(id, (tuple, object, itertools.count, MethodWrapperType, functools.partial, map, GeneratorType, holders.CACHED)))
 
 
 @dataclass(slots=True, eq=False)
@@ -91,7 +94,7 @@ class _Block:
     rows: list[Row] = field(default_factory=list)
     lives: list[Any] = field(default_factory=list)
     signatures: bytes = b""
-    # The scanner cannot read context variables, random generators and counts.
+    # The scanner cannot read context variables, random generators, counts and caches.
     polled: list[Row] = field(default_factory=list)
 
 
@@ -190,7 +193,7 @@ class Census:
                 row = Row(parent, key, it, how, live, _copy(it, how, live), anchor)
                 known.setdefault(id(it), row)
                 if live is not None:
-                    (block.polled if how in (CONTEXT, STATE) else rows).append(row)
+                    (block.polled if how in (CONTEXT, STATE, RESULT) else rows).append(row)
                 if depth == _DEEPEST:
                     continue
                 if how == CONTENT:
@@ -201,8 +204,8 @@ class Census:
                     has_closures = parent is None or how == CELL
                     for name, value in row.copy.items():
                         cls = type(value)
-                        if (value.__closure__ and (has_closures or _has_methods(value))) if cls is FunctionType else is_holder[cls]:
-                            if id(value) not in known and (cls is not tuple or anchor) and _leads_on(name):
+                        if _has_state(value, name, has_closures) if cls is FunctionType else is_holder[cls] and _leads_on(name):
+                            if id(value) not in known and (cls is not tuple or anchor):
                                 work.append((row, name, value, anchor, depth + 1))
         block.lives += [row.live for row in rows[len(block.lives) :]]
         block.signatures += _sign(block.lives[len(block.signatures) // 8 :])
@@ -210,10 +213,23 @@ class Census:
 
 class _Sorts(dict[type, bool]):
     def __missing__(self, cls: type) -> bool:
-        found = cls in (tuple, object, itertools.count, MethodWrapperType) or issubclass(cls, type) or holders.holds(cls)
+        found = id(cls) in _OTHERS or issubclass(cls, type) or holders.holds(cls)
         if not is_made_here(cls):
             self[cls] = found
         return found
+
+
+def _has_state(function: FunctionType, name: Any, has_closures: bool) -> bool:
+    """A constructor may draw ids from a count in its defaults or its closure, as that of a dataclass does."""
+    if (function.__closure__ and (has_closures or _has_methods(function)) or has_closures and _names_itself(function)) and _leads_on(name):
+        return True
+    may_count = (has_closures or (type(name) is str and name == "__init__")) and (function.__defaults__ or function.__closure__)
+    return bool(may_count) and holders.count_in(function) is not None
+
+
+def _names_itself(function: FunctionType) -> bool:
+    """Whether it may keep something in its own attributes."""
+    return function.__code__.co_name in function.__code__.co_names and library_of(function) is not None
 
 
 def _has_methods(function: FunctionType) -> bool:
@@ -236,17 +252,22 @@ def _parts(it: Any) -> list[tuple[str, Any]]:
     if cls is object:
         return [(ATTRIBUTE, None)]  # a marker, which needs only a path
     if cls is FunctionType:
-        return [(CELL, it.__closure__)]
+        ways = (CELL, it.__closure__), (ATTRIBUTE, vars(it) if _names_itself(it) else None), (STATE, holders.count_in(it) and it)
+        return [(how, live) for how, live in ways if live is not None]
+    if cls is holders.CACHED:
+        return [(RESULT, it)] if holders.keeps_result(it) else []
     if cls is contextvars.ContextVar:
         return [(CONTEXT, it)]
-    if holders.count_of(it) is not None:
-        return [(STATE, it)]
+    if id(cls) in _OTHERS:
+        return [] if holders.count_in(it) is None else [(STATE, it)]
     if cls is random.Random or holders.is_of_numpy(cls):
         return [] if it is vars(random)["seed"].__self__ or it is global_generator() else [(STATE, it)]
     if issubclass(cls, type):
         return [(ATTRIBUTE, gc.get_referents(type.__getattribute__(it, "__dict__"))[0])] if library_of(it) else []
     base = holders.container_of(cls)
     found = [(ITEM if base is dict else CONTENT, it)] if base and base.__len__(it) <= _TOO_LONG else []
+    if issubclass(cls, random.Random):
+        found.append((STATE, it))
     if type(own := holders.attributes(it)) is dict:
         # An object may get another dictionary.
         found.append((ATTRIBUTE, (it, own) if gc.is_tracked(it) and not base and not is_a(it, ModuleType) else own))

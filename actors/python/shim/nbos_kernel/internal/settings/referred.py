@@ -77,7 +77,7 @@ class Referred:
                 continue
             seen.add(id(it))
             counts[id(cls)] += 1
-            if (row := self._census.rows.get(id(it))) is not None and row.anchor is None and not is_a(it, type, ModuleType):
+            if (row := self._census.rows.get(id(it))) is not None and row.anchor is None and not is_a(it, type, ModuleType, FunctionType):
                 yield row
             elif len(work) < _SAMPLE and (id(cls) in _UNLIKE or counts[id(cls)] <= _OF_A_CLASS):
                 work += [part for part in _first_parts(it) if type(part) not in ATOMS and part is not cls]
@@ -105,7 +105,7 @@ class Referred:
             row, tag = self._census.rows.get(id(it)), holders.tag_of(path)
             if row is None or row.anchor is not None or tag is None or id(it) in self._unlike or len(work) > _MOST_PARTS:
                 return {}
-            if library_of(it) is not None and not layouts.is_all_python(type(it)):
+            if library_of(it) is not None and row.how != STATE and not layouts.is_all_python(type(it)):
                 return {}
             found[REFERRED + tag] = it
             for how, key, value in places_in(it):

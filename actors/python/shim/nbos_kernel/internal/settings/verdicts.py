@@ -73,10 +73,12 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     _, holder, how, key, before, now, _ = change
     if how == holders.STATE:
         # Without a seed, any state is as good as another. A fork must not draw the same names and keys as its origin.
-        is_seeded = holders.count_of(holder) is None and any("seed" in str(it).lower() for it in (*cell.names, *cell.constants))
+        is_seeded = holders.count_in(holder) is None and any("seed" in str(it).lower() for it in (*cell.names, *cell.constants))
         # A generator of numpy draws samples, and has often got its seed at the import.
         is_seeded = is_seeded or (holders.is_of_numpy(type(holder)) and change.row is not None and change.row.anchor is None)
         return Verdict.MEANT if is_seeded and not is_fresh and not Context.has_older_nodes else Verdict.OWN
+    if how == holders.RESULT:
+        return Verdict.OWN
     if how == ITEM and holders.count_of(now) is not None and not is_fresh:
         return Verdict.MEANT
     rows = list(_upwards(change.row))
@@ -172,6 +174,13 @@ def is_numbering(change: Change) -> bool:
         return True
     code = writers_of(change)
     return "-=" not in code.ends and (code.numbers or (row.parent is None and code.ends >= {"+=", "use"}))
+
+
+def in_stores(changes: list[Change]) -> set[Any]:
+    """The places of the entries that lead from a name to an object and back."""
+    entries = [it for it in changes if it.how == ITEM]
+    named = {(id(it.key), id(it.now)): it.place for it in entries if type(it.key) is str and not holders.is_fixed(it.now)}
+    return {place for it in entries if (other := named.get((id(it.now), id(it.key)))) for place in (it.place, other)}
 
 
 def fillings(changes: Iterable[Change]) -> list[Change]:

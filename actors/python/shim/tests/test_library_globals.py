@@ -1,0 +1,145 @@
+"""Objects that refer to the globals of a library, and globals that a library makes for a cell."""
+
+import pytest
+from beside import CRASH, MOVE, check_beside_plain, with_library
+from moving import moving
+
+GLOBALS = """
+import itertools, random, threading, types
+OPTIONS, HOOKS, _WORDS = {"digits": 2, "plot": {"width": 1}}, [], {}
+STYLE, LOCAL, IDS, DICE = types.SimpleNamespace(colour="red"), threading.local(), itertools.count(), random.Random()
+def set_option(name, value): OPTIONS[name] = value
+def number(word): return _WORDS.setdefault(word, len(_WORDS))
+class Thing:
+    plugins = {}
+    def __init__(self):
+        self.options, self.hooks, self.style, self.local, self.ids, self.dice = OPTIONS, HOOKS, STYLE, LOCAL, IDS, DICE
+        self.known, self.words = self.plugins, _WORDS
+"""
+
+
+def test_an_object_sees_later_changes_of_the_globals_that_it_refers_to(tmp_path):
+    setting = "lib.set_option('digits', 5); lib.HOOKS.append(1); lib.STYLE.colour = lib.LOCAL.user = lib.Thing.plugins['a'] = 'new'"
+    asking = "it.options, it.hooks, it.style, it.local.user, it.known, next(it.ids), next(lib.IDS), it.dice.random(), lib.DICE.random()"
+    check_beside_plain([with_library(tmp_path, GLOBALS), "it = lib.Thing()", MOVE, setting, "lib.DICE.seed(1)", asking, CRASH, asking])
+
+
+@pytest.mark.parametrize(
+    ("making", "way"),
+    [
+        ("it = [lib.OPTIONS]", "it[0]"),
+        pytest.param("it = [lib.Thing() for _ in range(20000)]", "it[-1].options", marks=pytest.mark.heavy),
+        pytest.param("def it(options=lib.OPTIONS): return options", "it()", marks=pytest.mark.heavy),
+        pytest.param("class it: options = lib.OPTIONS", "it.options", marks=pytest.mark.heavy),
+        pytest.param("open('it.py', 'w').write('from lib import OPTIONS'); import it", "it.OPTIONS", marks=pytest.mark.heavy),
+    ],
+)
+def test_a_write_through_a_variable_reaches_the_library_and_is_safe_at_the_reply(tmp_path, making, way):
+    check_beside_plain([with_library(tmp_path, GLOBALS), making, MOVE, f"{way}['plot']['width'] += 1", CRASH, f"lib.OPTIONS, {way}"])
+
+
+def test_a_variable_keeps_what_the_library_replaces_or_leaves_behind(tmp_path):
+    making = "it = lib.Thing(); plot = [it.options['plot']]; lib.number('a'); it.dice.random(); state = it.dice.getstate()"
+    asking = "plot, it.options, it.hooks, lib.HOOKS, it.words, it.dice.getstate() == state"
+    changes = ["lib.set_option('plot', {})", "lib.HOOKS = [3]"]
+    check_beside_plain([with_library(tmp_path, GLOBALS), making, MOVE, *changes, CRASH, asking])
+
+
+def test_the_numpy_generators_of_a_library_go_on(tmp_path):
+    source = """
+import numpy
+_old, _new = numpy.random.RandomState(), numpy.random.default_rng(0)
+def start(number): _old.seed(number)
+def draw(): return _old.normal(), _new.random()
+"""
+    check_beside_plain([with_library(tmp_path, source), "lib.start(1); lib.draw()", MOVE, "lib.draw()", CRASH, "lib.draw()"])
+
+
+def test_classes_and_functions_that_a_library_makes_among_its_globals_travel(tmp_path):
+    source = """
+def create(name, part):
+    def start(self): self.part = part()
+    globals()[name] = type(name, (list,), {"__init__": start})
+def define(name): exec(f"def {name}(): return Outer()", globals())
+"""
+    making = "lib.create('Inner', dict); lib.create('Outer', lib.Inner); lib.define('make'); first = lib.make()"
+    asking = "type(first) is type(lib.make()) is lib.Outer, type(lib.Outer().part) is lib.Inner, first.part.part"
+    check_beside_plain([with_library(tmp_path, source), making, MOVE, asking, "lib.create('Inner', set)", CRASH, asking])
+
+
+PACKING = """
+import pickle
+class Trainer:
+    def __init__(self, model): self.model, self.fitted, self.updated = model, model, [model]
+    def __getstate__(self): return {"model": self.model, "rest": pickle.dumps({"fitted": self.fitted, "updated": self.updated})}
+    def __setstate__(self, state): vars(self).update(pickle.loads(state.pop("rest")), **state)
+class Pair:
+    def __init__(self, it): self.left = self.right = it
+    def __getstate__(self): return pickle.dumps(self.left), pickle.dumps(self.right)
+    def __setstate__(self, state): self.left, self.right = map(pickle.loads, state)
+def single(): return _ONE[0]
+_ONE = [type("One", (), {"__module__": None, "__reduce__": lambda self: (single, ())})()]
+"""
+
+
+def test_attributes_that_a_hook_packs_apart_stay_one_object(tmp_path):
+    making = "import random; trainer = lib.Trainer([0]); one = lib.single()"
+    training = "trainer.updated[0][0] += 1; trainer.fitted, one is lib.single()"
+    drawing = ["pair = lib.Pair(random.Random(1))", MOVE, "pair.left.random(), pair.right.random()"]
+    check_beside_plain([with_library(tmp_path, PACKING), making, CRASH, training, *drawing])
+
+
+def test_the_submodule_of_an_extension_is_no_module_of_the_notebook(tmp_path):
+    """Rust's bindings give such a module only the last part of its name."""
+    source = """
+import sys, types, xxhash._xxhash as extension
+part = extension.part = sys.modules["xxhash._xxhash.part"] = types.ModuleType("part")
+Point = part.Point = type("Point", (), {"__module__": "xxhash._xxhash.part"})
+"""
+    with moving() as session:
+        session.run(with_library(tmp_path, source), "part = lib.part; it = lib.Point()")
+        session.move()
+        assert session.run("part is lib.part, type(it) is lib.Point") == "(True, True)"
+        assert session.notices == session.pinned() == []
+
+
+def test_counts_and_attributes_inside_the_functions_of_a_library_go_on(tmp_path):
+    source = """
+import dataclasses, functools, random
+from itertools import count
+_names, _labels, _next = (f"t{it}" for it in count()), map("v{}".format, count()), functools.partial(next, count())
+def default(ids=count()): return next(ids)
+def fresh():
+    fresh.last += 1
+    return fresh.last
+fresh.last = 0
+@dataclasses.dataclass
+class Node: id: int = dataclasses.field(default_factory=count().__next__)
+class Dice(random.Random): pass
+_dice = Dice()
+def seed(number): _dice.seed(number)
+def draw(): return next(_names), next(_labels), _next(), default(), fresh(), Node(), _dice.random()
+"""
+    check_beside_plain([with_library(tmp_path, source), "lib.seed(1); lib.draw()", MOVE, "lib.draw()", CRASH, "lib.draw()"])
+
+
+CACHED = """
+import functools, socket
+class Settings:
+    def __init__(self): self.level = 0
+@functools.lru_cache(maxsize=1)
+def settings(): return Settings()
+@functools.cache
+def _registry(): return {}
+@functools.cache
+def _pool(): return [socket.socket()]
+def register(name, value): _registry()[name] = value
+def show(): return settings().level, _registry(), len(_pool())
+"""
+
+
+@pytest.mark.parametrize("start", ["pass", pytest.param("lib.show()", marks=pytest.mark.heavy)])
+def test_the_object_that_a_cached_function_keeps_travels_once_a_cell_has_changed_it(tmp_path, start):
+    setting, asking = "lib.settings().level = 5; lib.register('a', 1)", "lib.show()"
+    later = ["it = lib.settings()", MOVE, "it.level += 1", CRASH, asking, "lib.settings.cache_clear()", MOVE, asking, "it.level"]
+    check_beside_plain([with_library(tmp_path, CACHED), start, setting, MOVE, asking, *later])
