@@ -173,7 +173,7 @@ def test_a_run_that_cannot_travel_pins_its_library_until_it_ends(session: Moving
 
 def test_half_a_registry_does_not_travel(session: Moving, site: Site) -> None:
     name = site.python(LIBRARY)
-    session.run(f"import {name} as lib", "it = lib.Screen(); lib.enrol('b', it)")
+    session.run(f"import socket, {name} as lib", "lib.enrol('b', socket.socket())")
     assert session.pinned() == [f"{name}.*"]
     session.crash()
     assert session.run("lib._table") == "{'a': 1}"

@@ -9,7 +9,6 @@ on that dictionary and its classes travel under their tracker ids. Modules of in
 from __future__ import annotations
 
 import functools
-import functools
 import importlib
 import importlib.machinery
 import importlib.util
