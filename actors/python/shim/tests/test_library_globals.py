@@ -38,11 +38,18 @@ def test_a_write_through_a_variable_reaches_the_library_and_is_safe_at_the_reply
     check_beside_plain([with_library(tmp_path, GLOBALS), making, MOVE, f"{way}['plot']['width'] += 1", CRASH, f"lib.OPTIONS, {way}"])
 
 
+@pytest.mark.heavy
+@pytest.mark.parametrize("adding", ["it += [lib.Thing() for _ in range(20000)]", "it += [*([] for _ in range(100)), lib.Thing()]"])
+def test_a_reference_that_an_older_variable_gains_is_found_before_a_move(tmp_path, adding):
+    check_beside_plain([with_library(tmp_path, GLOBALS), "it = []", adding, "1", MOVE, "lib.set_option('digits', 5)", "it[-1].options"])
+
+
 def test_a_variable_keeps_what_the_library_replaces_or_leaves_behind(tmp_path):
     making = "it = lib.Thing(); plot = [it.options['plot']]; lib.number('a'); it.dice.random(); state = it.dice.getstate()"
     asking = "plot, it.options, it.hooks, lib.HOOKS, it.words, it.dice.getstate() == state"
     changes = ["lib.set_option('plot', {})", "lib.HOOKS = [3]"]
-    check_beside_plain([with_library(tmp_path, GLOBALS), making, MOVE, *changes, CRASH, asking])
+    reordering = "it.options['digits'] = it.options.pop('digits')"
+    check_beside_plain([with_library(tmp_path, GLOBALS), making, MOVE, *changes, CRASH, asking, reordering, CRASH, asking])
 
 
 def test_the_numpy_generators_of_a_library_go_on(tmp_path):
@@ -124,7 +131,7 @@ def draw(): return next(_names), next(_labels), _next(), default(), fresh(), Nod
 
 
 CACHED = """
-import functools, socket
+import functools, os, socket
 class Settings:
     def __init__(self): self.level = 0
 @functools.lru_cache(maxsize=1)
@@ -133,13 +140,15 @@ def settings(): return Settings()
 def _registry(): return {}
 @functools.cache
 def _pool(): return [socket.socket()]
+@functools.cache
+def host(): return {"pid": os.getpid()}
 def register(name, value): _registry()[name] = value
-def show(): return settings().level, _registry(), len(_pool())
+def show(): return settings().level, _registry(), len(_pool()), host()["pid"] == os.getpid()
 """
 
 
 @pytest.mark.parametrize("start", ["pass", pytest.param("lib.show()", marks=pytest.mark.heavy)])
 def test_the_object_that_a_cached_function_keeps_travels_once_a_cell_has_changed_it(tmp_path, start):
     setting, asking = "lib.settings().level = 5; lib.register('a', 1)", "lib.show()"
-    later = ["it = lib.settings()", MOVE, "it.level += 1", CRASH, asking, "lib.settings.cache_clear()", MOVE, asking, "it.level"]
+    later = ["it, host = lib.settings(), lib.host()", MOVE, "it.level += 1", CRASH, asking, "lib.settings.cache_clear()", MOVE, asking, "it.level"]
     check_beside_plain([with_library(tmp_path, CACHED), start, setting, MOVE, asking, *later])

@@ -482,7 +482,7 @@ class Capture:
         before = set(places.now)
         now, known = places.look(self._unnamed.widened(self._scope())), self._session.groups.by_member
         self._session.codec.refresh()  # what the notebook put into a module is none of the objects that travel by name
-        return {member for member in before.union(now) if member not in now or member not in known} | self._session.with_dropped_names()
+        return {member for member in before.union(now) if member not in now or member not in known} | self._session.with_outdated_names()
 
     def _give_up(self, error: Exception, delta: Delta, current: set[str], touched: set[str]) -> None:
         """The look itself failed. What the cell may have touched is pinned and not kept as it was:

@@ -19,7 +19,7 @@ from nbos_kernel.graph.work import Work
 from nbos_kernel.internal.graph import pin_search
 from nbos_kernel.internal.graph.costs import Costs
 from nbos_kernel.internal.graph.stale import Stale
-from nbos_kernel.internal.objects import folding
+from nbos_kernel.internal.objects import folding, scanner
 from nbos_kernel.internal.packages.own import OwnPython
 from nbos_kernel.internal.settings.callbacks import Callbacks
 from nbos_kernel.internal.settings.descriptors import BareDescriptors
@@ -216,11 +216,13 @@ class Session:
             self._tags = _Tags(self._hold, {**(parts or {}), **{tag: obj for tag, obj in tagged.items() if obj is not None}})
         return self._tags
 
-    def with_dropped_names(self) -> set[str]:
-        """The members whose stored groups may name an object of a library that now has to travel by value."""
+    def with_outdated_names(self) -> set[str]:
+        """The members whose stored groups may have an object of a library by name that now travels by value, or the reverse."""
         referred = self.libraries.referred
-        has_dropped, referred.has_dropped = referred.has_dropped, False
-        return {member for member, group in self.groups.by_member.items() if group.facts.by_name} if has_dropped else set()
+        groups = [it for it in self.groups.by_key.values() if it.facts.by_name] if referred.has_dropped else []
+        groups += filter(None, map(self.groups.owner.get, (*referred.new, *map(scanner.token_at, referred.new))))
+        referred.has_dropped, referred.new = False, []
+        return {member for it in groups for member in it.members}
 
     def _hold(self, tag: str) -> Any:
         found = self.libraries.hold(tag)

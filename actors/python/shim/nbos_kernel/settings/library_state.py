@@ -205,7 +205,7 @@ class LibraryState(Setting):
             if row is None or id(value) in self._paths or id(value) in apart or holders.is_value(type(value)):
                 continue
             if row.anchor is not None:
-                if row.anchor[0].how not in (ITEM, CONTENT) and holders.is_holder(value):
+                if row.anchor[0].how not in (ITEM, CONTENT, holders.RESULT) and holders.is_holder(value):
                     yield row.anchor[0].change(row.anchor[1], None), Verdict.GIVEN
             elif holders.is_holder(value) and holders.path_of(value) is None:
                 parts = verdicts.inside(value, lambda it: holders.is_fixed(it) or id(it) in apart)

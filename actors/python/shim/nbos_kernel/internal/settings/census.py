@@ -52,6 +52,8 @@ class Row:
     copy: dict[Any, Any]
     # The place that travels for this holder, if another process cannot find the holder itself.
     anchor: tuple[Row, Any] | None
+    # The older keys have another order now, which no change carries.
+    is_reordered: bool = False
 
     def path(self) -> Path:
         row, steps = self, []
@@ -298,6 +300,7 @@ def _differences(row: Row) -> Iterator[Change]:
         if row.live is not None:
             before, now, path = row.copy, _copy(row.holder, row.how, row.live), row.path()
             row.copy = now
+            row.is_reordered |= row.how == ITEM and not all(map(operator.is_, filter(now.__contains__, before), now))
             for key in before | now:
                 old, new = before.get(key, MISSING), now.get(key, MISSING)
                 if old is not new and not holders.is_same(row.how, old, new):

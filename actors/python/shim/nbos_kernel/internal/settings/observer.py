@@ -209,7 +209,7 @@ class Observer:
             self.settle(check if scope.deep else lambda: None)
         if (scope.deep or self._has_run and self._named) and not self._has_imported and not self._has_loaded:
             self._collect()
-        self.referred.find(values)
+        self.referred.find(list(self._namespace.values()) if scope.deep else values, self._apart(), is_deep=scope.deep)
         if self._has_run and not self._has_imported and not self._has_loaded and (referred := self.referred.libraries()):
             self._collect(referred)
         found, self._found, self._named, self._is_judged = self._found, {}, set(), True

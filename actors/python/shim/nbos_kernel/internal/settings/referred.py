@@ -27,7 +27,7 @@ from nbos_kernel.settings.modules import TRACKED, is_made_here
 # The name that pickles have for such an object begins with this text.
 REFERRED = "referred:"
 # The code of a class makes these references, so a sample of so many objects, instances of one class, and items of one container finds them.
-_SAMPLE, _OF_A_CLASS, _ITEMS = 2000, 16, 64
+_SAMPLE, _OF_A_CLASS, _ITEMS = 1000, 8, 64
 # A global with more tables and objects below it is data.
 _MOST_PARTS = 100
 _WITHOUT_CONTENT = (object, type(threading.Lock()), type(threading.RLock()))
@@ -39,8 +39,9 @@ class Referred:
     def __init__(self, census: Census) -> None:
         self._census = census
         self.tags: dict[str, Any] = {}
-        # The stored groups may have a name that no longer holds.
+        # The stored groups may have a name that no longer holds, or copies of the objects with these identities.
         self.has_dropped = False
+        self.new: list[int] = []
         # The globals and their named parts, by the identities of the globals.
         self._roots: dict[int, tuple[holders.Path, Any]] = {}
         self._parts: dict[int, dict[str, Any]] = {}
@@ -61,8 +62,11 @@ class Referred:
     def has(self, holder: Any) -> bool:
         return id(holder) in self._roots or id(holder) in map(id, self.tags.values())
 
-    def find(self, values: Iterable[Any]) -> None:
-        for row in () if Context.has_older_nodes else self._rows_below(values):
+    def find(self, values: list[Any], captured: Container[int], *, is_deep: bool) -> None:
+        """A cell pays only for its new values. A deep look also searches older ones, and the objects that groups have `captured`."""
+        rows = self._rows_below(it for it in values if type(it) not in ATOMS and (is_deep or id(it) not in captured))
+        in_groups = (self._census.rows[it] for it in self._census.rows if it in captured) if is_deep else ()
+        for row in () if Context.has_older_nodes else filter(_is_data, (*rows, *in_groups)):
             if (key := id(row.holder)) not in self._roots and key not in self._refused:
                 if _is_of_import(row) and _needs_name(row):
                     self._roots[key] = row.path(), row.holder
@@ -77,7 +81,7 @@ class Referred:
                 continue
             seen.add(id(it))
             counts[id(cls)] += 1
-            if (row := self._census.rows.get(id(it))) is not None and row.anchor is None and not is_a(it, type, ModuleType, FunctionType):
+            if (row := self._census.rows.get(id(it))) is not None and _is_data(row):
                 yield row
             elif len(work) < _SAMPLE and (id(cls) in _UNLIKE or counts[id(cls)] <= _OF_A_CLASS):
                 work += [part for part in _first_parts(it) if type(part) not in ATOMS and part is not cls]
@@ -86,7 +90,8 @@ class Referred:
         """`members` has the places that travel. The state of a generator without a seed is as good as any other."""
         self._unlike.update(id(it.holder) for it in changes if it.how != STATE and it.place not in members)
         for key, (path, root) in list(self._roots.items()):
-            if not holders.is_at(path, root):
+            rows = filter(None, (self._census.rows.get(id(it)) for it in self._parts.get(key, {}).values()))
+            if not holders.is_at(path, root) or any(it.is_reordered for it in rows):
                 self._parts[key] = {}
             elif key in self._census.rows and (changes or key not in self._parts):
                 self._parts[key] = self._named_parts(path, root, members)
@@ -97,6 +102,7 @@ class Referred:
         for parts in self._parts.values():
             self.tags |= parts
         self.has_dropped |= not before.keys() <= self.tags.keys()
+        self.new += [id(it) for tag, it in self.tags.items() if tag not in before]
 
     def _named_parts(self, path: holders.Path, root: Any, members: Container[Any]) -> dict[str, Any]:
         """The global and the holders in it, by name. The result is empty if a change of one of them could stay behind."""
@@ -105,7 +111,7 @@ class Referred:
             row, tag = self._census.rows.get(id(it)), holders.tag_of(path)
             if row is None or row.anchor is not None or tag is None or id(it) in self._unlike or len(work) > _MOST_PARTS:
                 return {}
-            if library_of(it) is not None and row.how != STATE and not layouts.is_all_python(type(it)):
+            if row.is_reordered or (library_of(it) is not None and row.how != STATE and not layouts.is_all_python(type(it))):
                 return {}
             found[REFERRED + tag] = it
             for how, key, value in places_in(it):
@@ -115,6 +121,10 @@ class Referred:
                     seen.add(id(value))
                     work.append((holders.below(path, how, key), value))
         return found
+
+
+def _is_data(row: Row) -> bool:
+    return row.anchor is None and not is_a(row.holder, type, ModuleType, FunctionType)
 
 
 def _first_parts(it: Any) -> list[Any]:
