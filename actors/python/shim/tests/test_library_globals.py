@@ -74,28 +74,6 @@ def define(name): exec(f"def {name}(): return Outer()", globals())
     check_beside_plain([with_library(tmp_path, source), making, MOVE, asking, "lib.create('Inner', set)", CRASH, asking])
 
 
-PACKING = """
-import pickle
-class Trainer:
-    def __init__(self, model): self.model, self.fitted, self.updated = model, model, [model]
-    def __getstate__(self): return {"model": self.model, "rest": pickle.dumps({"fitted": self.fitted, "updated": self.updated})}
-    def __setstate__(self, state): vars(self).update(pickle.loads(state.pop("rest")), **state)
-class Pair:
-    def __init__(self, it): self.left = self.right = it
-    def __getstate__(self): return pickle.dumps(self.left), pickle.dumps(self.right)
-    def __setstate__(self, state): self.left, self.right = map(pickle.loads, state)
-def single(): return _ONE[0]
-_ONE = [type("One", (), {"__module__": None, "__reduce__": lambda self: (single, ())})()]
-"""
-
-
-def test_attributes_that_a_hook_packs_apart_stay_one_object(tmp_path):
-    making = "import random; trainer = lib.Trainer([0]); one = lib.single()"
-    training = "trainer.updated[0][0] += 1; trainer.fitted, one is lib.single()"
-    drawing = ["pair = lib.Pair(random.Random(1))", MOVE, "pair.left.random(), pair.right.random()"]
-    check_beside_plain([with_library(tmp_path, PACKING), making, CRASH, training, *drawing])
-
-
 def test_the_submodule_of_an_extension_is_no_module_of_the_notebook(tmp_path):
     """Rust's bindings give such a module only the last part of its name."""
     source = """
@@ -150,5 +128,38 @@ def show(): return settings().level, _registry(), len(_pool()), host()["pid"] ==
 @pytest.mark.parametrize("start", ["pass", pytest.param("lib.show()", marks=pytest.mark.heavy)])
 def test_the_object_that_a_cached_function_keeps_travels_once_a_cell_has_changed_it(tmp_path, start):
     setting, asking = "lib.settings().level = 5; lib.register('a', 1)", "lib.show()"
-    later = ["it, host = lib.settings(), lib.host()", MOVE, "it.level += 1", CRASH, asking, "lib.settings.cache_clear()", MOVE, asking, "it.level"]
+    later = [
+        "it, host = lib.settings(), lib.host()",
+        MOVE,
+        "it.level += 1",
+        CRASH,
+        asking,
+        "lib.settings.cache_clear()",
+        MOVE,
+        asking,
+        "it.level",
+    ]
     check_beside_plain([with_library(tmp_path, CACHED), start, setting, MOVE, asking, *later])
+
+
+HELPERS = """
+class Meta(type):
+    def __init__(cls, name, bases, members):
+        key = HELPER_NAME
+        globals()[key] = helper = type(key, (), {"size": members.get("size")})
+        cls.options = type("Options", (helper,), {})
+class Strategy(metaclass=Meta): pass
+"""
+DERIVING = "class Mine(lib.Strategy): size = 3"
+
+
+def test_the_helpers_that_a_metaclass_names_after_a_class_travel_with_it(tmp_path):
+    importing = with_library(tmp_path, HELPERS.replace("HELPER_NAME", "'Of_' + name"))
+    check_beside_plain([importing, DERIVING, CRASH, "Mine.options.size", MOVE, "Mine().options.size"])
+
+
+def test_a_class_is_pinned_if_one_of_its_helpers_does_not_load(tmp_path):
+    with moving(NBOS_CHECK="on") as session:
+        session.run(with_library(tmp_path, HELPERS.replace("HELPER_NAME", "f'Helper{len(globals())}'")), DERIVING, "other = lib.Strategy()")
+        session.hand_over()
+        assert session.pinned() == ["Mine"]

@@ -304,6 +304,8 @@ class StatePickler(cloudpickle_package.Pickler):
             return reduced
         elif reduced[0] is cls and self._is_notebook_class(cls):
             return instances.made_by_base(obj, reduced)
+        elif reduced[0] is cls and by_type is None and len(reduced) == 2 and (base := additions.compiled_base(cls)) is not None:
+            return additions.with_these((instances.of_base, (cls, base, True, *reduced[1])), instances.all_attributes(obj))
         return reduced
 
     def apart(self, obj: Any, *, finds_classes: bool = True) -> bytes:

@@ -256,6 +256,7 @@ def compile_again(module: Any, context: Any) -> Any:
 def set_optimizer(it: Any, state: tuple[dict[str, Any], dict[str, Any], bool]) -> None:
     own, more, followed = state
     tables = [(table, dict(table)) for table in (own.get("defaults"), *own.get("param_groups", ())) if type(table) is dict]
+    it.__dict__.update(more)  # the properties of a wrapper need its inner optimizer
     it.__setstate__(own)
     for table, content in tables:  # torch adds what optimizers of older versions lack
         if table.keys() != content.keys():

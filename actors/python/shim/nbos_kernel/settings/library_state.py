@@ -79,9 +79,8 @@ class _Place:
     is_counter: bool = False
 
     def __post_init__(self) -> None:
-        if self.original is MISSING and self.how == ATTRIBUTE and type(self.holder) is ModuleType:
-            if not verdicts.fills_itself(self.holder):
-                cloudpickle.MADE_LATE.add((self.path[0], self.key))
+        if self.how == ATTRIBUTE and verdicts.is_new_global(self.holder, self.original):
+            cloudpickle.MADE_LATE.add((self.path[0], self.key))
 
     def is_of(self, change: Change) -> bool:
         """The keys are compared as a table does it, because tensors compare by element."""
@@ -237,6 +236,7 @@ class LibraryState(Setting):
         # A compiler fills thousands of places. After many of those, only the cell's own things count there.
         idle = collections.Counter[Any]()
         stored = verdicts.in_stores(changes)
+        cloudpickle.MADE_LATE.update(verdicts.named_after_classes(changes, map(self._namespace.get, cell.names)))
         for change in changes:
             row = change.row
             if row is None:

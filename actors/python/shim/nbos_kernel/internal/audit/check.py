@@ -15,7 +15,7 @@ from nbos_kernel.audit.auditor import distrust
 from nbos_kernel.audit.digest import Own
 from nbos_kernel.gpu.driver import DRIVER, NATIVE
 from nbos_kernel.graph.capture import Capture
-from nbos_kernel.graph.groups import Group
+from nbos_kernel.graph.groups import Group, is_class
 from nbos_kernel.graph.scrub import Send
 from nbos_kernel.graph.session import Session
 from nbos_kernel.internal.audit import trust
@@ -258,7 +258,8 @@ class Check:
         is_final = pending.is_complete and (CRASHED not in answer or len(pending.marks) == 1)
         for key, mark in list(pending.marks.items()):
             if (group := self._session.groups.by_key.get(key)) is not None:
-                wrong = {name: where for name in self.ledger.travelling(group) if (where := answer.get(name) or answer.get(CRASHED))}
+                of_all = answer.get(CRASHED) or self._unmade_class(group, answer)
+                wrong = {name: where for name in self.ledger.travelling(group) if (where := answer.get(name) or of_all)}
                 if DRIVER.shown and any(map(_OF_GPUS.search, wrong.values())):
                     self.ledger.give_up(key, None, mark)
                 elif (is_final or not wrong) and mark_of(self._describe(group)) == mark:
@@ -273,6 +274,11 @@ class Check:
             del pending.marks[key]
         for cls in pending.faulty:
             unhooked.add(cls)
+
+    def _unmade_class(self, group: Group, answer: dict[str, str]) -> str | None:
+        """A description leaves out the members of classes, so a copy can equal it although one of its classes has not loaded."""
+        needed = self._session.groups.closure(group.members, set()) if answer else ()
+        return next((why for key, why in answer.items() if is_class(key) and key in needed), None)
 
     def _faulty_hooks(self, group: Group, suspects: list[str]) -> set[type]:
         """The nearest class with hooks above each difference, if its objects can be tried again without them."""

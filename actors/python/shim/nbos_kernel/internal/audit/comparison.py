@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dis
 import functools
+import os
 import pickle
 import random
 import sys
@@ -93,6 +94,8 @@ class Comparison:
             return f"{path} cannot be made there: {pin_of(copy).why}"
         text, children = self._describer.look(copy)
         if text == STAYS or (text.startswith("named ") != node.text.startswith("named ") and node.cls == full_name(cls)):
+            return None
+        if cls is int and path.endswith("pid") and copy == os.getpid():
             return None
         if text != node.text and not (is_cache and isinstance(copy, dict)):
             is_excused = (is_cache and not _UNFILLED.isdisjoint((text, node.text))) or (_is_address(text) and _is_address(node.text))

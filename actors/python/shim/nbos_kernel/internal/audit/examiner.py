@@ -16,6 +16,7 @@ import threading
 from typing import Any, BinaryIO
 
 from nbos_kernel.audit.scratch import Scratch
+from nbos_kernel.graph.groups import is_class
 from nbos_kernel.internal.audit.comparison import Comparison
 from nbos_kernel.internal.audit.description import Describer
 from nbos_kernel.internal.audit.trial import CRASHED, Part
@@ -44,17 +45,17 @@ class Examiner(Scratch):
         """This runs on a loop, because a copy may ask for the running one as in a kernel."""
         parts, descriptions = pickle.load(file)
         file.truncate(0)
-        self._load(parts)
-        namespace, found = self._session.namespace, dict[str, str]()
+        found = {it["key"]: f"a class that it needs cannot be made there: {it['why']}" for it in self._load(parts) if is_class(it["key"])}
+        namespace = self._session.namespace
         with neutral():
             for it in descriptions:
                 found |= Comparison(it, Describer(namespace, self._names(), is_outline=it.is_outline), namespace).differences()
         return found
 
-    def _load(self, parts: list[Part]) -> None:
+    def _load(self, parts: list[Part]) -> list[dict[str, Any]]:
         groups = [{"key": it.key, "names": it.names, "rank": it.rank, "size": 0, "buffers": []} for it in parts]
         bodies = [streams.Body(b"".join(it.inline), list(map(_memory, it.buffers))) for it in parts]
-        self._apply.run({"need": 0, "groups": groups, "deleted": [], "deferred": [], "failed": [], "pinned": []}, bodies)
+        return self._apply.run({"need": 0, "groups": groups, "deleted": [], "deferred": [], "failed": [], "pinned": []}, bodies)
 
     def _say(self, answer: dict[str, str]) -> None:
         self._socket.sendall(json.dumps(answer).encode() + b"\n")

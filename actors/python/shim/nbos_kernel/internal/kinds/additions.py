@@ -8,6 +8,7 @@ import functools
 from collections.abc import Container
 from typing import Any
 
+from nbos_kernel.internal.objects import layouts
 from nbos_kernel.kinds import instances, pickle_hooks
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.bytecode import code_stores
@@ -57,6 +58,14 @@ def is_derived(cls: Any) -> bool:
     """Whether this class of the notebook has pickle hooks, and has inherited all of them from libraries."""
     has_hooks = any(name in vars(it) for it in cls.__mro__[:-1] for name in pickle_hooks.HOOKS)
     return has_hooks and not _has_own_hooks(cls)
+
+
+@functools.lru_cache(maxsize=4096)
+def compiled_base(cls: Any) -> type | None:
+    """The class of values, such as `timedelta`, whose hook a library's class has inherited. That hook would drop the attributes."""
+    base = getattr(cls.__reduce__, "__objclass__", object)
+    is_inherited = library_of(cls) is not None and library_of(base) is None and pickle_hooks.of(cls) is None
+    return base if is_inherited and holders.is_value(base) and not layouts.adds_fields(cls, base) else None
 
 
 def loses_class(cls: Any, reduced: Any) -> bool:

@@ -119,7 +119,7 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     parts = inside((key, added) if how == ITEM else added, lambda it: ends(it) or cell.has(it), _MOST_NEAR)
     is_given = any(map(cell.has, parts))
     if how == ATTRIBUTE and before is MISSING and not is_called and not is_fresh:
-        if type(holder) is ModuleType and not code.setters and cell.has_word(key) and not fills_itself(holder):
+        if type(holder) is ModuleType and not code.setters and cell.has_word(key) and not _fills_itself(holder):
             # The name comes from the cell, as with a function that defines units or colours.
             return Verdict.GIVEN
         # Modules load their parts on demand, and so do cached properties.
@@ -151,7 +151,19 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     return Verdict.LIKELY if is_small or not is_new or code.setters and not is_table or how == CONTEXT else Verdict.ALONG
 
 
-def fills_itself(module: ModuleType) -> bool:
+def is_new_global(holder: Any, before: Any) -> bool:
+    """Whether another process would find nothing under this attribute of a module."""
+    return before is MISSING and type(holder) is ModuleType and not _fills_itself(holder)
+
+
+def named_after_classes(changes: list[Change], values: Iterable[Any]) -> list[tuple[str, str]]:
+    """The modules and names of the helpers that a metaclass has made for the user's classes among these values."""
+    new = [it for it in changes if type(it.key) is str and is_a(it.now, type) and is_new_global(it.holder, it.before)]
+    names = [it.__name__ for it in values if is_a(it, type) and is_made_here(it)] if new else []
+    return [(it.path[0], it.key) for it in new if any(name in it.key for name in names)]
+
+
+def _fills_itself(module: ModuleType) -> bool:
     """Whether the module's ``__getattr__`` may store its answers. Many only warn of old names."""
     hook = vars(module).get("__getattr__")
     return not {"setattr", "globals", "vars", "__dict__"}.isdisjoint(hook.__code__.co_names) if type(hook) is FunctionType else bool(hook)

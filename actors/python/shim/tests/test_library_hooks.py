@@ -1,0 +1,71 @@
+"""Pickle hooks that pack an object's parts separately, and those that a library's class has inherited."""
+
+import pytest
+from beside import CRASH, MOVE, check_beside_plain, with_library
+
+PACKING = """
+import pickle
+class Trainer:
+    def __init__(self, model): self.model, self.fitted, self.updated = model, model, [model]
+    def __getstate__(self): return {"model": self.model, "rest": pickle.dumps({"fitted": self.fitted, "updated": self.updated})}
+    def __setstate__(self, state): vars(self).update(pickle.loads(state.pop("rest")), **state)
+class Pair:
+    def __init__(self, it): self.left = self.right = it
+    def __getstate__(self): return pickle.dumps(self.left), pickle.dumps(self.right)
+    def __setstate__(self, state): self.left, self.right = map(pickle.loads, state)
+def single(): return _ONE[0]
+_ONE = [type("One", (), {"__module__": None, "__reduce__": lambda self: (single, ())})()]
+"""
+
+
+def test_attributes_that_a_hook_packs_apart_stay_one_object(tmp_path):
+    making = "import random; trainer = lib.Trainer([0]); one = lib.single()"
+    training = "trainer.updated[0][0] += 1; trainer.fitted, one is lib.single()"
+    drawing = ["pair = lib.Pair(random.Random(1))", MOVE, "pair.left.random(), pair.right.random()"]
+    check_beside_plain([with_library(tmp_path, PACKING), making, CRASH, training, *drawing])
+
+
+def test_a_value_keeps_the_attributes_that_the_hook_of_its_base_leaves_out(tmp_path):
+    source = """
+import datetime, decimal
+class Span(datetime.timedelta):
+    def __new__(cls, days=0, seconds=0, microseconds=0, *, months=0):
+        made = super().__new__(cls, days + 30 * months, seconds, microseconds)
+        made._months = months
+        return made
+class Price(decimal.Decimal):
+    __slots__ = ("currency",)
+    def __new__(cls, currency, amount):
+        made = super().__new__(cls, amount)
+        made.currency = currency
+        return made
+"""
+    making, asking = "span, price = lib.Span(1, months=2), lib.Price('EUR', '1.5')", "span, span._months, price, price.currency"
+    check_beside_plain([with_library(tmp_path, source), making, CRASH, asking, MOVE, asking])
+
+
+def test_a_hook_may_note_the_id_of_its_process(tmp_path):
+    source = """
+import os
+class Store:
+    def __init__(self, name): self.name, self.pid = name, os.getpid()
+    def __getstate__(self): return self.name
+    def __setstate__(self, name): self.__init__(name)
+"""
+    check_beside_plain([with_library(tmp_path, source), "import os; store = lib.Store('a')", MOVE, "store.name, store.pid == os.getpid()"])
+
+
+WRAPPER = """
+import torch
+class Clipped(torch.optim.Optimizer):
+    def __init__(self, inner): self.inner = inner
+    defaults, state, param_groups = (property(lambda self, it=it: getattr(self.inner, it)) for it in ("defaults", "state", "param_groups"))
+    def step(self): self.inner.step()
+"""
+
+
+@pytest.mark.heavy
+def test_an_optimizer_that_wraps_another_one_moves(tmp_path):
+    making = "import torch; weight = torch.ones(1, requires_grad=True); it = lib.Clipped(torch.optim.SGD([weight], 0.1, momentum=0.9))"
+    training = "weight.sum().backward(); it.step(); weight"
+    check_beside_plain([with_library(tmp_path, WRAPPER), making, training, CRASH, training, MOVE, training])
