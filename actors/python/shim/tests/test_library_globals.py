@@ -8,6 +8,7 @@ GLOBALS = """
 import itertools, random, threading, types
 OPTIONS, HOOKS, _WORDS = {"digits": 2, "plot": {"width": 1}}, [], {}
 STYLE, LOCAL, IDS, DICE = types.SimpleNamespace(colour="red"), threading.local(), itertools.count(), random.Random()
+EVEN = itertools.count(0, 2)
 def set_option(name, value): OPTIONS[name] = value
 def number(word): return _WORDS.setdefault(word, len(_WORDS))
 class Thing:
@@ -45,8 +46,9 @@ def test_a_reference_that_an_older_variable_gains_is_found_before_a_move(tmp_pat
 
 
 def test_a_variable_keeps_what_the_library_replaces_or_leaves_behind(tmp_path):
-    making = "it = lib.Thing(); plot = [it.options['plot']]; lib.number('a'); it.dice.random(); state = it.dice.getstate()"
-    asking = "plot, it.options, it.hooks, lib.HOOKS, it.words, it.dice.getstate() == state"
+    making = "it = lib.Thing(); plot, even = [it.options['plot']], [lib.EVEN]; lib.number('a')"
+    making += "; it.dice.random(); state = it.dice.getstate()"
+    asking = "plot, it.options, it.hooks, lib.HOOKS, it.words, next(even[0]), it.dice.getstate() == state"
     changes = ["lib.set_option('plot', {})", "lib.HOOKS = [3]"]
     reordering = "it.options['digits'] = it.options.pop('digits')"
     check_beside_plain([with_library(tmp_path, GLOBALS), making, MOVE, *changes, CRASH, asking, reordering, CRASH, asking])

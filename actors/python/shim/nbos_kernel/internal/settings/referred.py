@@ -115,6 +115,8 @@ class Referred:
                 return {}
             found[REFERRED + tag] = it
             for how, key, value in places_in(it):
+                if how == STATE and value is MISSING:
+                    return {}  # the census cannot read a count with a step
                 if how != STATE and (id(it), how, key) not in members and id(value) not in seen and not _is_constant(value):
                     if how == CONTENT:
                         return {}
