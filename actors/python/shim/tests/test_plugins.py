@@ -112,6 +112,10 @@ def test_the_example_installs_with_pip(session: Moving, site: Path, tmp_path: Pa
     check_pad(session)
 
 
+def test_the_package_imports_without_any_other() -> None:
+    subprocess.run([sys.executable, "-BESc", "from nbos_kernel import Kind, save, steps"], cwd=PACKAGE, check=True)
+
+
 @pytest.mark.heavy
 def test_the_installed_package_does_no_harm_on_a_plain_kernel(site: Path) -> None:
     pip(site, PACKAGE)

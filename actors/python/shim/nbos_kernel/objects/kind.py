@@ -23,13 +23,13 @@ from __future__ import annotations
 
 import enum
 import functools
+import importlib
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from types import MemberDescriptorType
 from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.internal.objects.plugins import PLUGINS
-from nbos_kernel.objects.classify import is_notebook_class
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -189,6 +189,8 @@ class Known:
 
 
 def _added_slots(cls: type) -> list[Any]:
+    # The package must import without cloudpickle, which plain Jupyter may lack. A statement would call the notebook's `__import__`.
+    is_notebook_class = importlib.import_module("nbos_kernel.objects.classify").is_notebook_class
     own = [base for base in cls.__mro__ if "__slots__" in vars(base) and is_notebook_class(base)]
     if not own or all(map(is_notebook_class, cls.__mro__[:-1])):
         return []
