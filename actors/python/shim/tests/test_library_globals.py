@@ -54,6 +54,19 @@ def test_a_variable_keeps_what_the_library_replaces_or_leaves_behind(tmp_path):
     check_beside_plain([with_library(tmp_path, GLOBALS), making, MOVE, *changes, CRASH, asking, reordering, CRASH, asking])
 
 
+def test_instances_that_share_a_table_of_their_class_as_attributes_keep_its_content(tmp_path):
+    source = """
+class State:
+    _shared = {}
+    @classmethod
+    def put(cls, name, value): cls._shared[name] = value
+    def __init__(self): self.__dict__ = self._shared
+"""
+    making = "it = lib.State(); it.put('device', 'cpu'); it.put('steps', 0)"
+    asking = "it.steps += 1; it.device, lib.State().steps"
+    check_beside_plain([with_library(tmp_path, source), making, MOVE, asking, MOVE, asking, CRASH, asking])
+
+
 def test_the_numpy_generators_of_a_library_go_on(tmp_path):
     source = """
 import numpy

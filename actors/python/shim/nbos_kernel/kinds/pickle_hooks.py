@@ -302,6 +302,7 @@ def set_whole(obj: Any, whole: tuple[Any, Any, dict[str, Any]]) -> None:
 def share_with_class(obj: Any, state: tuple[Any, ...]) -> None:
     name, attributes = state[:2]
     shared = getattr(type(obj), name)
-    shared.clear()
-    shared.update(attributes)
+    if attributes is not shared:  # the table may have come by name
+        shared.clear()
+        shared.update(attributes)
     object.__setattr__(obj, "__dict__", shared)

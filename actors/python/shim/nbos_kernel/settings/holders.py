@@ -183,7 +183,7 @@ def count_in(it: Any) -> Any:
     if cls is FunctionType:
         parts = gc.get_referents(it.__defaults__, it.__kwdefaults__, *(it.__closure__ or ()))
     elif cls is types.GeneratorType:
-        parts = gc.get_referents(it) if it.__name__ == "<genexpr>" else []
+        parts = gc.get_referents(it, it.gi_frame) if it.__name__ == "<genexpr>" else []  # the frame has them in Python 3.10
     else:
         parts = it.args if cls is functools.partial else gc.get_referents(gc.get_referents(it)[0]) if cls is map else [it]
     return None if _COUNTS.isdisjoint(map(id, map(type, parts))) else next(filter(None, map(count_of, parts)), None)
