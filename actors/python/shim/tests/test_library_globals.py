@@ -67,6 +67,11 @@ class State:
     check_beside_plain([with_library(tmp_path, source), making, MOVE, asking, MOVE, asking, CRASH, asking])
 
 
+def test_a_variable_keeps_the_order_that_it_gave_to_an_ordered_table_of_a_library(tmp_path):
+    importing = with_library(tmp_path, "import collections; STEPS = collections.OrderedDict(a=1, b=2)")
+    check_beside_plain([importing, "it = [lib.STEPS]", MOVE, "it[0].move_to_end('a')", CRASH, "it"])
+
+
 def test_the_numpy_generators_of_a_library_go_on(tmp_path):
     source = """
 import numpy
