@@ -46,8 +46,13 @@ pub(super) fn serve(request: Object) -> Result<Owned> {
         (b"end", _) => {
             if let Some(mut scan) = state.scan.take() {
                 let (recalled, was_alone) = (scan.recall.nodes, scan.reader.is_alone().unwrap_or(false));
+                let late_keys = take(&mut scan.late_keys);
                 state.numbers = scan.end();
-                return list([recalled, usize::from(was_alone)]);
+                // The note of a table would hide its keys from the next scan.
+                if !late_keys.is_empty() {
+                    state.numbers.drop_notes();
+                }
+                return list([recalled, usize::from(was_alone)].into_iter().chain(late_keys));
             }
         }
         (b"keep", None) => {

@@ -34,6 +34,9 @@ const RARE: usize = 64;
 /// The characters of a text begin about so many bytes after its address.
 const TEXT_HEAD: usize = 48;
 
+/// A larger integer may be an address, or a hash of one. A time in milliseconds is smaller.
+const LARGE: u64 = 1 << 42;
+
 const FILL: u8 = RANKS;
 
 /// Dictionaries and sets come last, because the hash of a key may need its attributes.
@@ -93,6 +96,7 @@ pub(super) struct Section {
     /// By signature, where each text first ends, and its place in the memo once it has come again.
     texts: Map<(u32, Option<NonZeroU32>)>,
     repeated: Vec<(u32, u32)>,
+    has_large: bool,
 }
 
 #[derive(Default)]
@@ -171,11 +175,11 @@ impl<'a> Encoder<'a> {
             _ if layout.is_raw => {
                 self.out().sized(op::BINGET, RAW)?;
                 self.foreign(it.class(), Form::Outside)?;
-                if layout.has_text {
-                    self.out().atom(it, Sort::Str)?;
+                if let Some(sort) = layout.atom {
+                    self.out().atom(it, sort)?;
                 }
                 self.out()
-                    .put(&[if layout.has_text { op::TUPLE2 } else { op::TUPLE1 }, op::REDUCE])
+                    .put(&[layout.atom.map_or(op::TUPLE1, |_| op::TUPLE2), op::REDUCE])
             }
             _ if layout.is_derived => {
                 self.foreign(it.class(), Form::Outside)?;
@@ -323,20 +327,21 @@ impl<'a> Encoder<'a> {
         &mut self.sections[self.stage].bytes
     }
 
-    /// Gives a list of the unit, its outside objects and its values.
+    /// Gives a list of the unit, its outside objects, its values, and whether it has a [`LARGE`] integer.
     fn finish(mut self, expected: u64) -> Result<Owned> {
         if self.signature != expected {
             return Err(Stop::Refused);
         }
-        let mut unit = Bytes::default();
+        let (mut unit, mut has_large) = (Bytes::default(), false);
         for (stage, section) in (0..).zip(&mut self.sections) {
             section.write(stage, &mut unit)?;
             section.bytes.0.clear();
             section.texts.clear();
             section.repeated.clear();
+            has_large |= std::mem::take(&mut section.has_large);
         }
         self.scan.sections = Some(self.sections);
-        Owned::list([Owned::bytes(&unit.0), Ok(self.outside), Ok(self.values)])
+        Owned::list([Owned::bytes(&unit.0), Ok(self.outside), Ok(self.values), Owned::integer(has_large.into())])
     }
 }
 
@@ -344,6 +349,11 @@ impl Section {
     /// Equal texts are written once. Their identities play no part, so a loaded copy gives the same bytes.
     #[inline(always)]
     fn atom(&mut self, it: Object, sort: Sort, signature: u64) -> Result {
+        if sort == Sort::Int {
+            let value = it.integer().ok_or(Stop::Refused)?;
+            self.has_large |= value.unsigned_abs() >= LARGE;
+            return self.bytes.integer(value);
+        }
         if !matches!(sort, Sort::Str | Sort::Bytes) {
             return self.bytes.atom(it, sort);
         }

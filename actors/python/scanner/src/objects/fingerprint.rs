@@ -72,6 +72,9 @@ impl<'a> Fingerprint<'a> {
         self.reader.items(it, layout.sort)?;
         let content = self.reader.content(it, layout, 0)?;
         self.signature = mix(self.signature, content.sign(it.class()));
+        if let Some((signature, _)) = layout.sign_atom(it)? {
+            self.signature = mix(self.signature, signature);
+        }
         if layout.sort == Sort::Array {
             let array = self.reader.array(it, layout).ok_or(Stop::Refused)?;
             self.signature = mix(self.signature, array.sign(array.content()));

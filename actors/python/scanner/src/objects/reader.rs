@@ -59,8 +59,8 @@ pub(super) struct Layout {
     has_attributes: bool,
     /// Pickle's opcodes would run code of the class, so the loader makes and fills the object.
     pub is_raw: bool,
-    /// The class is derived from `str`.
-    pub has_text: bool,
+    /// The class is derived from `str`, `int` or `float`.
+    pub atom: Option<Sort>,
     /// The place in [`Reader::names`] of a list of `"__dict__"`, the class `dict` and the names of its slots.
     /// The first item is empty where no loader can set the `__dict__`.
     names: u16,
@@ -104,6 +104,8 @@ pub(super) struct Reader {
     names: Vec<Owned>,
     /// The function of each class, in the order of `names`.
     functions: Vec<Option<Owned>>,
+    /// The name and the offset of each slot, in the same order. A slot with the offset zero is asked for by its name.
+    slots: Vec<Vec<(Object, usize)>>,
     /// So many of `read` are held.
     safe: usize,
     describe: Owned,
@@ -174,6 +176,17 @@ impl Sort {
     }
 }
 
+impl Layout {
+    /// The signature of the text or the number in an instance, and about its size. The class may have a hash of its own.
+    #[inline(always)]
+    pub(super) fn sign_atom(self, it: Object) -> Result<Option<(u64, usize)>> {
+        Ok(match self.atom {
+            Some(Sort::Str) => Sort::Bytes.atom(it.utf8()?.get()),
+            sort => sort.and_then(|sort| sort.atom(it)),
+        })
+    }
+}
+
 impl Table {
     #[inline(always)]
     pub(super) fn outline(self) -> [usize; 3] {
@@ -220,6 +233,7 @@ impl Reader {
             held: Vec::new(),
             names: Vec::new(),
             functions: Vec::new(),
+            slots: Vec::new(),
             safe: 0,
             describe: rules.list_item(0)?.hold(),
             check: rules.list_item(1)?.hold(),
@@ -310,9 +324,11 @@ impl Reader {
                 self.pair([names.list_item(0)?, own])?;
             }
         }
-        for at in 2..names.list_len() {
-            let name = names.list_item(at)?;
-            if let Some(value) = it.slot(name)? {
+        for at in 0..self.slots[layout.names as usize].len() {
+            let (name, offset) = self.slots[layout.names as usize][at];
+            let value = if offset == 0 { it.slot(name)? } else { it.slot_at(offset) };
+            if let Some(value) = value {
+                prefetch(value.address());
                 self.pair([name, value])?;
             }
         }
@@ -340,7 +356,7 @@ impl Reader {
                 matches!(layout.sort, Sort::List | Sort::Dict).then_some(Table::Of(it, layout.sort == Sort::Dict))
             );
         }
-        if layout.sort != Sort::Instance || !layout.has_attributes || layout.has_text {
+        if layout.sort != Sort::Instance || !layout.has_attributes || layout.atom.is_some() {
             return Ok(None);
         }
         let names = self.names[layout.names as usize].get();
@@ -410,7 +426,8 @@ impl Reader {
     /// The layout of this very object.
     #[inline(always)]
     pub(super) fn refine(&self, it: Object, layout: Layout) -> Layout {
-        if layout.sort != Sort::Array || self.array(it, layout).is_some() {
+        let is_too_large = layout.atom == Some(Sort::Int) && it.integer().is_none();
+        if !is_too_large && (layout.sort != Sort::Array || self.array(it, layout).is_some()) {
             return layout;
         }
         Layout {
@@ -521,12 +538,17 @@ impl Reader {
                 has_own_hash: number(2)? != 0,
                 has_attributes: number(3)? != 0,
                 is_raw: number(4)? != 0,
-                has_text: number(7)? != 0,
+                atom: Sort::ALL.get(number(7)? as usize).copied().filter(|it| *it != Sort::Other),
                 names: self.names.len().try_into().map_err(|_| Stop::Refused)?,
             };
             self.name(answer.get().tuple_item(6)?)?;
-            self.names.try_push(answer.get().tuple_item(5)?.hold())?;
-            let function = (answer.get().tuple_len() > 8).then(|| answer.get().tuple_item(8));
+            let (names, mut slots) = (answer.get().tuple_item(5)?, Vec::new());
+            for (offset, at) in integers(answer.get().tuple_item(8)?).zip(2..) {
+                slots.try_push((names.list_item(at)?, offset as usize))?;
+            }
+            self.names.try_push(names.hold())?;
+            self.slots.try_push(slots)?;
+            let function = (answer.get().tuple_len() > 9).then(|| answer.get().tuple_item(9));
             self.functions.try_push(function.transpose()?.map(Object::hold))?;
             if matches!(layout.sort, Sort::List | Sort::Dict) && !layout.is_derived {
                 self.tables[usize::from(layout.sort == Sort::Dict)] = Some(class);

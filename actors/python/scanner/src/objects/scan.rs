@@ -34,6 +34,9 @@ const NO_KEY: u8 = 0x80;
 /// Such a key may lead to so many objects.
 const KEY_ITEMS: usize = 256;
 
+/// A scan gives up at so many keys that a loader could not hash. This is `MANY` in the shim.
+const LATE_KEYS: usize = 1000;
+
 /// The bit of [`Block::marks`] for a node that is met and not visited yet.
 const WAITS: u8 = 0x40;
 
@@ -57,6 +60,8 @@ pub(super) struct Scan {
     pub recall: Recall,
     pub sections: Option<Sections>,
     entries: u32,
+    /// The addresses of the keys that a loader could not hash. The next scan can leave them out.
+    pub late_keys: Vec<usize>,
     /// New nodes that lie too deep to be visited at once.
     deep: Vec<u32>,
     /// Known nodes that are visited later, in the order of their numbers. The order of a shuffled list would take five times as long.
@@ -140,6 +145,7 @@ impl Scan {
             recall: Recall::default(),
             sections: None,
             entries: 0,
+            late_keys: Vec::new(),
             deep: Vec::new(),
             far: Vec::new(),
             description: None,
@@ -164,7 +170,7 @@ impl Scan {
                 self.visit_deep()?;
             }
         }
-        Ok(pieces)
+        self.late_keys.is_empty().then_some(pieces).ok_or(Stop::Refused)
     }
 
     /// `later` gives the number of the node that is read so many steps from now.
@@ -235,8 +241,8 @@ impl Scan {
             self.reader.items(it, layout.sort)?;
         }
         let content = self.reader.content(it, layout, start)?;
-        let text = if layout.has_text {
-            Sort::Bytes.atom(it.utf8()?.get())
+        let text = if layout.atom.is_some() {
+            layout.sign_atom(it)?
         } else if layout.sort.has_content() {
             (layout.sort == Sort::Constant).then(|| (Sort::Value.sign(it.address() as u64), 0))
         } else {
@@ -306,7 +312,7 @@ impl Scan {
         })
     }
 
-    /// The mark of an item of a tuple, or of a key. Refuses a key that a loader could not hash.
+    /// The mark of an item of a tuple, or of a key. Notes a key that a loader could not hash.
     pub(super) fn final_mark(&mut self, it: Object, mut mark: u8, key_of: Option<Sort>) -> Result<u8> {
         if mark & WAITS != 0 && self.reader.layout(it)?.sort.is_frozen() {
             let number = self.numbers.near(it.address()).ok_or(Stop::Refused)?;
@@ -317,10 +323,9 @@ impl Scan {
             && mark & NO_KEY != 0
             && (sort.is_frozen() || !self.is_filled_early(it, &mut { KEY_ITEMS })?)
         {
-            Err(Stop::Refused)
-        } else {
-            Ok(mark & !WAITS)
+            self.late_keys.try_push(it.address())?;
         }
+        (self.late_keys.len() < LATE_KEYS).then_some(mark & !WAITS).ok_or(Stop::Refused)
     }
 
     /// Whether a loader has completed all that this object leads to before it fills dictionaries and sets.
@@ -440,7 +445,8 @@ impl Scan {
             let class = self.outside(it.class())?;
             draft.map_or(Ok(()), |_| self.note_item(it.class(), class))?;
         }
-        let (mut weight, mut rank, mut marks) = (16 + if layout.has_text { it.text_len() } else { 0 }, 1, 0);
+        let has_text = layout.atom == Some(Sort::Str);
+        let (mut weight, mut rank, mut marks) = (16 + if has_text { it.text_len() } else { 0 }, 1, 0);
         let (mut rest, mut fetched) = (content.all(), 0);
         loop {
             let (signed, count, more) = self.reader.atoms.run(&self.reader.read[rest.clone()], signature);

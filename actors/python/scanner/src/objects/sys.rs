@@ -349,6 +349,12 @@ impl Object {
         }
         value.map(Owned::lent).transpose()
     }
+
+    /// As `slot`, by the offset that its class lists. An empty slot costs no exception.
+    pub(super) fn slot_at(self, offset: usize) -> Option<Self> {
+        // SAFETY: the object is an instance of that class, which says that this field is an object or null.
+        Self::at(unsafe { word(self.address() + offset, 0) }).ok()
+    }
 }
 
 impl Owned {

@@ -30,6 +30,7 @@ from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Facts, Walker, nans_of
 from nbos_kernel.internal.graph import appendix, flat, heap_dump, islands, pin_search, seals
 from nbos_kernel.internal.graph.stale import passes
+from nbos_kernel.internal.kinds import crowds
 from nbos_kernel.internal.objects import scanner
 from nbos_kernel.internal.objects.heap import Scan, keep_left_out
 from nbos_kernel.internal.objects.panics import as_errors
@@ -320,7 +321,7 @@ class Look:
         session, old, may_recall = self._session, dict(self._old), True
         while True:
             scan = Scan(self._cutter.store, session.codec.singletons, lambda: [*session.codec.by_name, *self._named_nans()], may_recall)
-            with collector.held(), closing(scan), suppress(scanner.Refused):
+            with suppress(scanner.Refused), crowds.trials(scan), collector.held(), closing(scan):
                 self._restructure(touched, scan)
                 break
             if is_for_content := scan.was_alone and not (scan.recalled or scan.leaves_out_more):

@@ -17,20 +17,13 @@ from types import CodeType
 from typing import Any, TypeVar
 
 from nbos_kernel.compat import cloudpickle
-from nbos_kernel.internal.kinds import class_data, parts, private_globals
+from nbos_kernel.internal.kinds import class_data, crowds, parts, private_globals
 from nbos_kernel.internal.kinds.identities import IDENTITIES
 from nbos_kernel.internal.objects import folding, scanner
 from nbos_kernel.internal.objects.heap import Found, Scan, is_base
 from nbos_kernel.internal.objects.layouts import Sort, described, likely_sort
 from nbos_kernel.internal.objects.loading import items_of_queue
-from nbos_kernel.objects.classify import (
-    ATOMS,
-    SHARED_BYTES,
-    is_notebook_class,
-    nans,
-    referents,
-    speaks_at_its_end,
-)
+from nbos_kernel.objects.classify import ATOMS, SHARED_BYTES, is_notebook_class, nans, referents, speaks_at_its_end
 from nbos_kernel.objects.kind import Known, Sharing, known
 from nbos_kernel.objects.pins import Placeholder
 from nbos_kernel.objects.segments import TABLES, AsLoaded, Cut, Cutter
@@ -310,11 +303,14 @@ class Walker:
         atoms, containers, by_name, share = ATOMS, _CONTAINERS, self._by_name, self.share
         frozen: set[int] = set()
         has_destructor: dict[type, bool] = {}
+        walked: dict[type, list[Any]] = collections.defaultdict(list)
         steps = run = 0
         while stack:
             steps += 1
-            if self._check is not None and steps % _STRIDE == 0:
-                self._check()
+            if steps % _STRIDE == 0:
+                if self._check is not None:
+                    self._check()
+                self._find_crowds(walked)
             obj = stack.pop()
             cls: Any = type(obj)
             if cls in atoms:
@@ -376,6 +372,7 @@ class Walker:
                     if id(obj) not in self._ahead:
                         continue
                     self._ahead.discard(id(obj))
+                walked[cls].append(obj)
                 if cls not in has_destructor:
                     has_destructor[cls] = speaks_at_its_end(cls)
                     self.has_class(cls)
@@ -395,6 +392,11 @@ class Walker:
                     self._values([it for it in gc.get_referents(scanner.fold(obj)) if it is not cls])
                 else:
                     stack += [it for it in referents(obj) if type(it) not in ATOMS and it is not cls]
+        self._find_crowds(walked)
+
+    def _find_crowds(self, walked: dict[type, list[Any]]) -> None:
+        if walked and self.scan is not None and self._member in self.facts and (self._may_enter or self._outside):
+            crowds.find(walked)
 
     def _cuts_builtin(self, obj: Any) -> bool:
         """A large queue is no node, but its items go into the heap as those of an array do."""

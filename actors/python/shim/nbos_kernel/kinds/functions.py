@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 from nbos_kernel.compat import cloudpickle
 from nbos_kernel.internal.kinds import hints, private_globals
 from nbos_kernel.internal.objects import exports
-from nbos_kernel.internal.objects.layouts import DESCRIBERS
+from nbos_kernel.internal.objects.layouts import DESCRIBERS, Sort, likely_sort
 from nbos_kernel.kinds import instances
 from nbos_kernel.objects import codes, rebuild
 from nbos_kernel.objects.bytecode import code_names
@@ -122,9 +122,22 @@ def _describe_lambda(func: Any) -> tuple[Any, ...]:
 
 def _describe_method(method: Any) -> tuple[Any, ...]:
     """Objects that keep their own methods as callbacks would otherwise all leave the heap."""
-    func = method.__func__
-    is_own = type(func) is types.FunctionType and func.__globals__ is rebuild.Context.namespace
-    return (b"", (bound, func, method.__self__)) if is_own else ()
+    func, owner = method.__func__, method.__self__
+    cls: Any = type(owner)
+    if type(func) is not types.FunctionType:
+        return ()
+    is_own = func.__globals__ is rebuild.Context.namespace
+    return (b"", (bound, func, owner)) if is_own or (likely_sort(cls) >= Sort.INSTANCE and _shown_method(method) is None) else ()
+
+
+def _shown_method(method: Any) -> tuple[str, str] | None:
+    """``random.random`` is a method that its module holds: it is that very object everywhere."""
+    owner, name = method.__self__, getattr(method, "__name__", "")
+    # A function of pybind11 is a method of a record, and names its module itself.
+    module = type(method) is types.BuiltinFunctionType and method.__module__ or type(owner).__module__
+    home = sys.modules.get(module)
+    is_there = home is not None and home.__name__ != "__main__" and vars(home).get(name) is method
+    return (home.__name__, name) if home and is_there else exports.find(method, module)
 
 
 DESCRIBERS[types.FunctionType], DESCRIBERS[types.MethodType] = _describe_lambda, _describe_method
@@ -196,17 +209,9 @@ class Method(Kind):
         )
 
     def reduce(self, pickler: StatePickler, method: Any) -> Any:
-        """``random.random`` is a method that its module holds: it is that very object everywhere."""
         owner = method.__self__
-        if owner is not None and not isinstance(owner, types.ModuleType):
-            name = getattr(method, "__name__", "")
-            # A function of pybind11 is a method of a record, and names its module itself.
-            module = type(method) is types.BuiltinFunctionType and method.__module__ or type(owner).__module__
-            home = sys.modules.get(module)
-            if home is not None and home.__name__ != "__main__" and vars(home).get(name) is method:
-                return rebuild.singleton, (home.__name__, name)
-            if (exported := exports.find(method, module)) is not None:
-                return rebuild.singleton, exported
+        if owner is not None and not isinstance(owner, types.ModuleType) and (shown := _shown_method(method)) is not None:
+            return rebuild.singleton, shown
         return pickler.ordinary(method)
 
     def digest(self, method: Any) -> Found:

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 OWNS_NATIVE = "it owns something in compiled code, which only this process has"
 
 HOOKS = ("__reduce_ex__", "__reduce__", "__getstate__", "__getnewargs__", "__getnewargs_ex__")
-_BARE = (copyreg.__newobj__, copyreg.__newobj_ex__, copyreg._reconstructor, instances.instance, rebuild.exactly)  # type: ignore[attr-defined]
+BARE = (copyreg.__newobj__, copyreg.__newobj_ex__, copyreg._reconstructor, instances.instance, rebuild.exactly)  # type: ignore[attr-defined]
 # Attributes of these names can be computed again, and may be wrong in another process.
 is_derived = functools.lru_cache(maxsize=4096)(re.compile(r"cache|memo(?!ry)|hash|(?<![a-z])r?lock|mutex", re.IGNORECASE).search)
 _HANDLE = re.compile(r"handle$|ptr|pointer", re.IGNORECASE)
@@ -112,7 +112,7 @@ def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
         return by_attributes(obj)
     given = {id(it): it for it in contents((arguments, state), 3)}
     missing = {name: value for name, value in attributes.items() if not _is_given(name, attributes, state, given)}
-    if not (missing or native or reduced[1][1:]) and attributes and make in _BARE:
+    if not (missing or native or reduced[1][1:]) and attributes and make in BARE:
         return reduced
     computed = _computed(type(obj), make)
     left_out = {name: value for name, value in missing.items() if name not in computed and not is_derived(name)}
@@ -124,12 +124,12 @@ def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
         why = next(filter(None, map(DISKS.why_it_stays, given.values())), None)
         if why is not None:
             return pickler.pin(obj, why)
-    if make not in _BARE and make is not type(obj):
+    if make not in BARE and make is not type(obj):
         # A function of the library makes the object, and may compute anything that is private.
         left_out = {name: value for name, value in left_out.items() if name[:1] != "_"}
     cls, whole = type(obj), (make, arguments, (fill, state, left_out), items, pairs, set_whole)
     is_constructed = constructors.is_constructed(cls, make) and bool(missing or (attributes and reduced[1][1:]))
-    if rebuild.Context.has_older_nodes or not (is_constructed or (left_out and make not in (*_BARE, cls) and not is_notebook_class(cls))):
+    if rebuild.Context.has_older_nodes or not (is_constructed or (left_out and make not in (*BARE, cls) and not is_notebook_class(cls))):
         return whole if left_out else reduced
     derived, spare = set(filter(is_derived, missing)), None
     if not (native or items or pairs or fill or (state is not None and defines(cls, "__setstate__") and not is_constructed)):
@@ -254,7 +254,7 @@ def _computed_by(cls: type, starts: tuple[str, ...]) -> frozenset[str]:
 
 
 def _computed(cls: Any, make: Any) -> frozenset[str]:
-    return _computed_by(cls, ("__setstate__",) if make in _BARE else ("__setstate__", "__new__", "__init__"))
+    return _computed_by(cls, ("__setstate__",) if make in BARE else ("__setstate__", "__new__", "__init__"))
 
 
 def _not_constant(steps: list[dis.Instruction]) -> Iterator[str]:

@@ -59,6 +59,8 @@ class Unit:
     values: list[Any]
     # The signature lacks the flags of constants. Each function that reads some stands with its first answer.
     flags: list[tuple[Callable[[], bytes], bytes]]
+    # One of its integers is large enough for an address or a hash.
+    has_large: bool
 
     def is_current(self) -> bool:
         return all(read() == old for read, old in self.flags)
@@ -107,7 +109,7 @@ def keep_left_out(tokens: Container[int], units: Iterable[Unit | Column]) -> Non
 def rules(layout_of: Callable[[Any], layouts.Layout], singletons: Singletons, named: Iterable[int], check: Callable[[], None]) -> list[Any]:
     """The argument of `Reader::new` in the scanner."""
     addresses = [*named, *singletons.of_any_class()]
-    return [lambda cls: layout_of(cls).for_scanner(singletons.of_class(cls)), lambda _: check(), addresses, None]
+    return [lambda cls: layout_of(cls).for_scanner(cls, singletons.of_class(cls)), lambda _: check(), addresses, None]
 
 
 class Scan:
@@ -179,8 +181,18 @@ class Scan:
 
     def close(self) -> None:
         if self.has_begun:
-            self.recalled, self.was_alone = scanner.call(b"end") or (0, True)
+            self.recalled, self.was_alone, *late_keys = scanner.call(b"end") or (0, True)
+            if 0 < len(late_keys) < MANY:
+                self.leave_out(set(late_keys))
         self.outside, self.arrays, self._failure = {}, {}, None
+
+    def leave_out(self, addresses: set[int]) -> None:
+        """These plain objects are outside objects from the next scan on."""
+        if len(_LEFT_OUT) > 8 * _MOST_EARLY:
+            _LEFT_OUT.clear()
+        else:
+            self.leaves_out_more = not addresses <= _LEFT_OUT
+        _LEFT_OUT.update(addresses)
 
     def sweep(self, block: int) -> Any:
         return self._call(b"sweep", block)
@@ -189,13 +201,13 @@ class Scan:
         """Encodes and sends a block or a piece, unless other hosts have it."""
         unit = _UNITS.get(signature)
         if unit is None or not self._is_sent(signature):
-            data, outside, values = self._call(command, index)
+            data, outside, values, has_large = self._call(command, index)
             # The flags are read first, so that a thread's change cannot lie between them and the content.
             flags = [(read, read()) for read in flags_of(values)]
             if values:
                 data += section_of(values, self._singletons)
             content = data if len(data) < _INLINE else self._store.chunks.put(data)
-            unit = _UNITS[signature] = Unit(content, list(map(id, outside)), values, flags)
+            unit = _UNITS[signature] = Unit(content, list(map(id, outside)), values, flags, bool(has_large))
         return unit
 
     def _is_sent(self, signature: int) -> bool:
@@ -230,6 +242,8 @@ class Heap:
             units += [self._unit(b"piece", index, sign, number) for number, pieces in sorted(containers) for index, sign in pieces]
         outside = list({id(it): it for _, objects, _ in units for it in objects}.values())
         self.call = Call(loading.load, outside, blocks, units)
+        if any(isinstance(it, Unit) and it.has_large for it in self.units):
+            self._ask_hooks()
         classes: set[Any] = set(map(type, outside))
         self._has_outside = any(not issubclass(cls, (type, float, str, bytes)) and not known(cls).is_value for cls in classes)
         # All is sent before the pickler begins, which would take an interrupt for the failure of an array.
@@ -263,18 +277,22 @@ class Heap:
 
     def note(self, pin: Pin) -> None:
         """The hash of a key may need a pinned object, and its failure would cost the whole heap."""
+        if not self.pins:
+            self._ask_hooks()
         if pin.kind != "object" or (not self.pins and any(map(_has_own_hash, self.call.arguments[0]))):
             raise Refused
         pin.name, self.pins[pin.id] = self.names.get(pin.id, pin.name), pin
 
+    def _ask_hooks(self) -> None:
+        """The heap has something that may hold in this process only. A trial has seen too few instances to know what hooks do with it."""
+        if layouts.distrust(self.call.arguments[0]):
+            self._scan.leaves_out_more = True
+            raise Refused
+
     def mark_written(self) -> None:
         """The pickle has the outside objects and the units."""
         if self._early:
-            if len(_LEFT_OUT) > 8 * _MOST_EARLY:
-                _LEFT_OUT.clear()
-            else:
-                self._scan.leaves_out_more = not self._early <= _LEFT_OUT
-            _LEFT_OUT.update(self._early)
+            self._scan.leave_out(self._early)
             raise Refused
         self.is_written = True
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import abc
+import array
 import collections
 import copyreg
 import enum
@@ -10,11 +10,13 @@ import functools
 import gc
 import struct
 import sys
+import weakref
 from collections.abc import Callable
-from types import GetSetDescriptorType, MemberDescriptorType, MethodDescriptorType, SimpleNamespace
+from types import FunctionType, GetSetDescriptorType, MemberDescriptorType, MethodDescriptorType, SimpleNamespace
 from typing import Any, NamedTuple
 
 from nbos_kernel.compat import sets
+from nbos_kernel.internal.objects import members, packed
 from nbos_kernel.internal.objects.slot_hooks import HOOKS, only_pass_slots
 from nbos_kernel.objects.classify import defines, is_notebook_class
 from nbos_kernel.objects.digests import Named
@@ -44,6 +46,8 @@ Describer = Callable[[Any], Any] | tuple[Any, ...] | None
 IN_THIS_SCAN: dict[int, Any] = {}
 # The `state` of these classes is so much quicker than their pickle that one instance is worth a seal.
 WORTH_A_SEAL: set[type] = set()
+# Each class that ``crowds`` has tried, and whether the scanner may leave out its hooks and its constructor.
+_TRIED: weakref.WeakKeyDictionary[type, bool] = weakref.WeakKeyDictionary()
 
 
 class Constant(NamedTuple):
@@ -96,14 +100,15 @@ class Layout(NamedTuple):
     slots: tuple[Any, ...] = ()
     is_raw: bool = False
     can_share_attributes: bool = True
-    # The instances are texts with attributes.
-    has_text: bool = False
+    # The instances are texts or numbers of this sort, with attributes.
+    atom: Sort = Sort.OTHER
     # This is its describer, or the `size` of a constant.
     function: Describer = None
 
-    def for_scanner(self, singletons: list[int]) -> tuple[Any, ...]:
+    def for_scanner(self, cls: type, singletons: list[int]) -> tuple[Any, ...]:
         names = ["__dict__" if self.can_share_attributes else "", dict, *self.slots]
-        return *self[:4], self.is_raw, names, singletons, self.has_text, *filter(None, [self.function])
+        offsets = [members.offset_of(_nearest(cls, it)) for it in self.slots]
+        return *self[:4], self.is_raw, names, singletons, self.atom, offsets, *filter(None, [self.function])
 
 
 _OTHER, _ARRAY = Layout(Sort.OTHER), Layout(Sort.ARRAY, True, slots=("base", "dtype"))
@@ -111,12 +116,12 @@ _OTHER, _ARRAY = Layout(Sort.OTHER), Layout(Sort.ARRAY, True, slots=("base", "dt
 
 def to_compare(cls: Any) -> Layout:
     """For a fingerprint. The scanner reads an object if all its state is in Python's own containers and attributes."""
-    return _OTHER if (layout := _in_memory(cls)).has_text else layout
+    return _OTHER if (layout := _in_memory(cls)).atom else layout
 
 
 def to_sign(cls: Any) -> Layout:
-    """As `to_compare`, and the scanner reads small arrays too."""
-    return _ARRAY if _is_array(cls) else to_compare(cls)
+    """As `to_compare`, and the scanner reads small arrays, texts and numbers too."""
+    return _ARRAY if _is_array(cls) else _in_memory(cls)
 
 
 def _is_array(cls: Any) -> bool:
@@ -124,7 +129,7 @@ def _is_array(cls: Any) -> bool:
 
 
 def is_all_python(cls: Any) -> bool:
-    """Whether the instances are one of Python's containers or texts, or plain objects, with attributes and nothing else."""
+    """Whether the instances are one of Python's containers, texts or numbers, or plain objects, with attributes and nothing else."""
     return _in_memory(cls).is_derived
 
 
@@ -140,18 +145,19 @@ def _in_memory(cls: Any) -> Layout:
     base, slots = cls, dict[str, Any]()
     while base not in _SORTS:
         own = _slots(base) if "__slots__" in vars(base) else {}
-        if _hidden_bytes(base) - _hidden_bytes(base.__base__) != _POINTER * len(own) or not slots.keys().isdisjoint(own):
+        if _hidden_bytes(base) - _hidden_bytes(base.__base__) != _POINTER * len(own):
             return _OTHER
-        base, slots = base.__base__, slots | own
+        # A slot hides the one that a base has under the same name, also from pickle.
+        base, slots = base.__base__, slots | own | slots
     slots |= _slots(base)
-    sort = Sort.INSTANCE if base is str else _SORTS[base]
+    sort, atom = (Sort.INSTANCE, _SORTS[base]) if base in (str, int, float) else (_SORTS[base], Sort.OTHER)
     if sort < Sort.INSTANCE or cls.__itemsize__ != base.__itemsize__ or any(_nearest(cls, it) is not slots[it] for it in slots):
         return _OTHER
     has_own_hash = all(_nearest(cls, "__hash__") is not it for it in (None, base.__hash__))
-    return Layout(sort, True, has_own_hash, cls.__dictoffset__ != 0, tuple(slots), has_text=base is str)
+    return Layout(sort, True, has_own_hash, cls.__dictoffset__ != 0, tuple(slots), atom=atom)
 
 
-def to_copy(cls: Any) -> Layout:
+def to_copy(cls: Any, *, is_trusted: bool = False) -> Layout:
     """For a scan. The scanner writes an object if, moreover, a loader can make it without code of its class."""
     if is_value(cls) or _is_value_of_a_library(cls):
         return Layout(_SORTS.get(cls, Sort.VALUE))
@@ -178,16 +184,44 @@ def to_copy(cls: Any) -> Layout:
     hooks = {name for base in bases if not is_notebook_class(base) for name in vars(base).keys() & (_HOOKS | _MAKERS)}
     if not defined.isdisjoint(("__getattribute__", "__class__")):
         return _OTHER
-    if type(cls) not in (type, abc.ABCMeta) and not hooks and not is_notebook_class(cls):
+    if is_trusted or _TRIED.get(cls):
+        hooks = set()
+    elif _nearest(type(cls), "__call__") is not type.__call__ and not hooks and not is_notebook_class(cls):
         return _OTHER  # the metaclass may keep a table of its instances
+    if layout.has_attributes and type(_nearest(cls, "__dict__")) is not GetSetDescriptorType:
+        return _OTHER
     if layout.sort is Sort.TUPLE:
-        return _OTHER if layout.has_attributes or hooks & _HOOKS else layout
-    if layout.sort > Sort.DICT or (layout.has_attributes and type(_nearest(cls, "__dict__")) is not GetSetDescriptorType):
+        is_asked = layout.has_attributes and not defined.isdisjoint(("__setstate__", "__getattr__"))
+        return _OTHER if is_asked or hooks & _HOOKS else layout
+    if layout.sort > Sort.DICT:
         return _OTHER
-    if hooks and not (hooks == HOOKS and layout.sort is Sort.INSTANCE and not layout.has_text and only_pass_slots(cls, layout.slots)):
+    if hooks and not (hooks == HOOKS and layout.sort is Sort.INSTANCE and not layout.atom and only_pass_slots(cls, layout.slots)):
         return _OTHER
-    has_content = layout.sort is not Sort.INSTANCE or layout.has_text
+    has_content = layout.sort is not Sort.INSTANCE or bool(layout.atom)
     return layout._replace(is_raw=has_content or not defined.isdisjoint(("__new__", "__setstate__", "__getattr__")))
+
+
+def needs_trial(cls: Any) -> bool:
+    """Whether only Python code of a library keeps its instances from being nodes."""
+    if likely_sort(cls) or cls in _TRIED or issubclass(cls, enum.Enum) or known(cls).forms_islands or known(cls).reach:
+        return False
+    code = (vars(it)[name] for it in cls.__mro__ if it not in _SORTS for name in vars(it).keys() & {*_HOOKS, *_MAKERS, "__setattr__"})
+    is_python = all(type(it) in (FunctionType, staticmethod) or getattr(it, "__objclass__", None) in _SORTS for it in code)
+    return is_python and to_copy(cls, is_trusted=True).is_derived
+
+
+def note_trial(cls: type, *, has_passed: bool) -> None:
+    _TRIED[cls] = has_passed
+    likely_sort.cache_clear()
+
+
+def distrust(outside: list[Any]) -> bool:
+    """The tried classes among these objects use their hooks from now on. False if there are none."""
+    found = [it for it in outside if issubclass(type(it), type) and _TRIED.get(it)] if _TRIED else []
+    found = [it for it in found if any(vars(base).keys() & (_HOOKS | _MAKERS) for base in it.__mro__ if base not in _SORTS)]
+    for cls in found:
+        note_trial(cls, has_passed=False)
+    return bool(found)
 
 
 def to_copy_beside_threads(cls: Any) -> Layout:
@@ -227,7 +261,16 @@ def _is_value_of_a_library(cls: Any) -> bool:
 def _describer(cls: Any) -> Describer:
     if (kind := described(cls)) is not None:
         return kind.describer(cls)
+    if issubclass(cls, array.array):
+        return packed.describer(cls) if not adds_fields(cls, array.array) and not _has_code_for_copies(cls) else None
     return (b"", (struct_sequence, cls)) if _is_struct_sequence(cls) else None
+
+
+def _has_code_for_copies(cls: Any) -> bool:
+    """Whether a class that is derived from `array.array` has more than its base's pickle would carry."""
+    own = [it for it in cls.__mro__ if it not in array.array.__mro__]
+    has_rules = own and (known(cls).reduce or cls in copyreg.dispatch_table)
+    return bool(has_rules) or any(_slots(it) or vars(it).keys() & {*_HOOKS, "__del__"} for it in own)
 
 
 def _is_struct_sequence(cls: Any) -> bool:

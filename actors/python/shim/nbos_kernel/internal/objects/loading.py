@@ -101,7 +101,7 @@ class Loaded:
             return False
         memo = self.unpickler.memo.copy() if again else {}
         nodes = [memo[at] for block in again for at in range(_NODES + block * BLOCK, _NODES + (block + 1) * BLOCK) if at in memo]
-        layouts = {cls: to_copy(cls) for cls in set(map(type, nodes))}
+        layouts = {cls: to_copy(cls, is_trusted=True) for cls in set(map(type, nodes))}
         if not all(it.sort for it in layouts.values()):
             return False
         for it in nodes:
@@ -244,8 +244,8 @@ def _raw(it: Any, items: Any = None, attributes: Any = None) -> Any:
     """Makes an instance of a class, or fills one, without code of that class."""
     if items is None:
         return _base(it).__new__(it)
-    if type(items) is str:
-        return str.__new__(it, items)
+    if type(items) is not tuple:
+        return type(items).__new__(it, items)
     if items:
         dict.update(it, zip(items[::2], items[1::2])) if isinstance(it, dict) else list.extend(it, items)
     if attributes:

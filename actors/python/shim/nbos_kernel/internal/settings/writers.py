@@ -19,7 +19,7 @@ from nbos_kernel.settings.statements import Steps
 
 _STORES = frozenset({"STORE_GLOBAL", "STORE_ATTR", "STORE_DEREF"})
 # These methods add to Python's own containers.
-_ADDS = frozenset("add append appendleft extend insert setdefault update".split())
+ADDS = frozenset("add append appendleft extend insert setdefault update".split())
 # The key between a table and its use has so many instructions at most.
 _NEAR = 6
 
@@ -56,7 +56,7 @@ def of(modules: tuple[str, ...], name: str, *, is_table: bool) -> Writers:
         loads = [at for at in uses if steps[at].opname.startswith("LOAD_")]
         tests = [at for at in loads if _is_tested(steps, at)]
         ends = {_end_of_expression(steps, at) for at in loads}
-        found.numbers |= "use" in ends and ("+=" in ends or any(_is_one(a) and _sign(b) == "+" for a, b in zip(steps, steps[1:])))
+        found.numbers |= "use" in ends and ("+=" in ends or any(_is_one(a) and sign_of(b) == "+" for a, b in zip(steps, steps[1:])))
         found.ends |= ends
         if not is_table and code.co_name == "__init__":
             continue
@@ -126,7 +126,7 @@ def _is_one(step: dis.Instruction) -> bool:
     return step.opname in ("LOAD_CONST", "LOAD_SMALL_INT") and step.argval == 1
 
 
-def _sign(step: dis.Instruction) -> str | None:
+def sign_of(step: dis.Instruction) -> str | None:
     """Python 3.10 has an instruction for each operator."""
     return (
         step.argrepr if step.opname == "BINARY_OP" else {"BINARY_ADD": "+", "INPLACE_ADD": "+=", "INPLACE_SUBTRACT": "-="}.get(step.opname)
@@ -136,8 +136,8 @@ def _sign(step: dis.Instruction) -> str | None:
 def _end_of_expression(steps: Steps, at: int) -> str | None:
     """The fate of the value that this step loads: "+=", "-=", "use", or None for a test."""
     for step in steps[at + 1 :]:
-        if _sign(step) in ("+=", "-="):
-            return _sign(step)
+        if sign_of(step) in ("+=", "-="):
+            return sign_of(step)
         if step.opname.startswith(("STORE_", "POP_", "RETURN_")):
             return None if "JUMP" in step.opname else "use"
     return None
@@ -150,7 +150,7 @@ def _is_counted(steps: Steps, at: int) -> bool:
 
 def _use_of_table(steps: Steps, at: int) -> str | None:
     if steps[at + 1].opname in ("LOAD_ATTR", "LOAD_METHOD"):
-        return "write" if steps[at + 1].argval in _ADDS else "read" if steps[at + 1].argval == "get" else None
+        return "write" if steps[at + 1].argval in ADDS else "read" if steps[at + 1].argval == "get" else None
     for step in steps[at + 1 : at + _NEAR]:
         if step.opname == "BINARY_SUBSCR" or step.argrepr == "[]":
             return "read"
