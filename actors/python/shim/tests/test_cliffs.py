@@ -21,6 +21,29 @@ CASES = {
         "x[3].n -= 1; first = x[3].call; x[4].call = x[5].get",
         "first(), first is x[3].call, x[4].call.__self__ is x[5], first.__func__ is N.get",
     ),
+    "objects with methods of their lists": (
+        "class N:\n  def __init__(s): s.all = []; s.add, s.size = s.all.append, len\nx = [N() for _ in range(9000)]",
+        "x[3].add(1); first = x[4].add; first(2)",
+        "x[3].all, x[4].all, first is x[4].add, x[0].size is len",
+    ),
+    "derived numbers and tuples with attributes": (
+        "import collections\nclass I(int): pass\nclass F(float): pass\nclass P(collections.namedtuple('P', 'a b')): pass\n"
+        "x = [P(I(n), F(n / 3)) for n in range(5000)]; x[0] = P(I(1 << 80), F('nan'))",
+        "x[3].note = x[3].a.note = x[0].a.note = [x[3], len(x)]; x.append(F(-0.0))",
+        "x[:4], x[-1], x[3].note[1], x[0].a.note[0] is x[3], x[3].a.note is x[3].note, type(x[9].b)",
+    ),
+    "arrays of Python's own": (
+        "import array\nclass A(array.array): pass\nx = [c('id'[n % 2], range(n % 5)) for n in range(3000) for c in (A, array.array)]",
+        "x[2][0] += 1; x[0].append(7); x[4].note = x[5]; view = memoryview(x[7]); view[0] += 1",
+        "x[:9], x[4].note is x[5], view.obj is x[7]",
+    ),
+    "slices": ("x = [(slice(n), slice([n], None, -1)) for n in range(5000)]", "x[3][1].start.append(1)", "x[:5]"),
+    "a few keys that hash a table": (
+        "class K:\n  def __init__(s, n): s.d = {n: [n]}\n  def __hash__(s): return sum(s.d)\n  def __eq__(s, o): return s.d == o.d\n"
+        "x = [[n] for n in range(9000)]; x[0] = {K(n): x[n] for n in range(1, 9)}",
+        "x[0][K(3)].append(1); x[0][1, K(len(x[3]))] = frozenset([K(5)])",
+        "x[3], K(5) in x[0][1, K(2)], len(x[0])",
+    ),
     "short queues": (
         "import collections as c; x = [[c.OrderedDict(a=n), c.deque([n])] for n in range(5000)]",
         "x[3].append(1)",

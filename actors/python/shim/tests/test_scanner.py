@@ -76,6 +76,18 @@ class Text(str):
     pass
 
 
+class Count(int):
+    pass
+
+
+class Ratio(float):
+    pass
+
+
+class Again(Slotted):
+    __slots__ = ("b",)
+
+
 class Table(dict):
     update = clear = None
 
@@ -85,7 +97,7 @@ class Row(list):
 
 
 Pair = collections.namedtuple("Pair", "left right")
-INSTANCES = (Plain, Other, Slotted, Both, Frozen, Hooked, Text)
+INSTANCES = (Plain, Other, Slotted, Both, Frozen, Hooked, Text, Count, Ratio, Again)
 LISTS = (list, Row)
 TABLES = (dict, Table, collections.defaultdict, collections.Counter)
 # The scanner hands these back. A copy has the very same ones.
@@ -139,7 +151,7 @@ def shape(root: object) -> list[object]:
                 work += [getattr(it, "__dict__", None), *(getattr(it, name, "unset") for name in Slotted.__slots__)]
             else:
                 work += it
-            found.append((kind, len(work) - before, kind is Text and it[:]))
+            found.append((kind, len(work) - before, kind in (Text, Count, Ratio) and repr(it)))
     return found
 
 
@@ -166,6 +178,7 @@ class Graph:
         if sort < 9:
             made = self.chance.choice(self.classes)()
             made = Text(self.atom()) if type(made) is Text else made
+            made = type(made)(self.chance.choice((0, -0.0, -1, -2, 1 << 50))) if type(made) in (Count, Ratio) else made
             object.__setattr__(made, "a", a)
             return made
         tables = ({self.atom(): a, Plain(): b}, collections.defaultdict(len, a=a), collections.Counter({1: a}))
@@ -240,13 +253,13 @@ class Copier:
 
 
 def fingerprint(root: object) -> int:
-    how = rules(layouts.to_compare, Singletons(), map(id, OUTSIDE), lambda: None)
+    how = rules(layouts.to_sign, Singletons(), map(id, OUTSIDE), lambda: None)
     return scanner.call(b"fingerprint", how, [root], explain, [], False, [], [])
 
 
 def explain(hidden: list) -> list:
     """A new container in here could get the address of a dead node, and with it a number that counts in the fingerprint."""
-    return [part for it in hidden for part in ((it[:], vars(it)) if type(it) is Text else (pickle.dumps(it),))]
+    return list(map(pickle.dumps, hidden))
 
 
 @pytest.mark.parametrize("seed", SEEDS)

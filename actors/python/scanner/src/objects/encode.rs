@@ -341,7 +341,12 @@ impl<'a> Encoder<'a> {
             has_large |= std::mem::take(&mut section.has_large);
         }
         self.scan.sections = Some(self.sections);
-        Owned::list([Owned::bytes(&unit.0), Ok(self.outside), Ok(self.values), Owned::integer(has_large.into())])
+        Owned::list([
+            Owned::bytes(&unit.0),
+            Ok(self.outside),
+            Ok(self.values),
+            Owned::integer(has_large.into()),
+        ])
     }
 }
 

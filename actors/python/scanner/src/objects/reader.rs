@@ -326,7 +326,11 @@ impl Reader {
         }
         for at in 0..self.slots[layout.names as usize].len() {
             let (name, offset) = self.slots[layout.names as usize][at];
-            let value = if offset == 0 { it.slot(name)? } else { it.slot_at(offset) };
+            let value = if offset == 0 {
+                it.slot(name)?
+            } else {
+                it.slot_at(offset)
+            };
             if let Some(value) = value {
                 prefetch(value.address());
                 self.pair([name, value])?;
@@ -538,7 +542,10 @@ impl Reader {
                 has_own_hash: number(2)? != 0,
                 has_attributes: number(3)? != 0,
                 is_raw: number(4)? != 0,
-                atom: Sort::ALL.get(number(7)? as usize).copied().filter(|it| *it != Sort::Other),
+                atom: Sort::ALL
+                    .get(number(7)? as usize)
+                    .copied()
+                    .filter(|it| *it != Sort::Other),
                 names: self.names.len().try_into().map_err(|_| Stop::Refused)?,
             };
             self.name(answer.get().tuple_item(6)?)?;

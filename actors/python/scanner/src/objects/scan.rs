@@ -325,7 +325,9 @@ impl Scan {
         {
             self.late_keys.try_push(it.address())?;
         }
-        (self.late_keys.len() < LATE_KEYS).then_some(mark & !WAITS).ok_or(Stop::Refused)
+        (self.late_keys.len() < LATE_KEYS)
+            .then_some(mark & !WAITS)
+            .ok_or(Stop::Refused)
     }
 
     /// Whether a loader has completed all that this object leads to before it fills dictionaries and sets.

@@ -130,6 +130,12 @@ def _describe_method(method: Any) -> tuple[Any, ...]:
     return (b"", (bound, func, owner)) if is_own or (likely_sort(cls) >= Sort.INSTANCE and _shown_method(method) is None) else ()
 
 
+def _describe_builtin(method: Any) -> tuple[Any, ...]:
+    """An object may keep ``self.add = self.items.append``."""
+    owner = method.__self__
+    return (b"", (method_of, owner, method.__name__)) if type(owner) in (list, dict, set) else ()
+
+
 def _shown_method(method: Any) -> tuple[str, str] | None:
     """``random.random`` is a method that its module holds: it is that very object everywhere."""
     owner, name = method.__self__, getattr(method, "__name__", "")
@@ -141,11 +147,17 @@ def _shown_method(method: Any) -> tuple[str, str] | None:
 
 
 DESCRIBERS[types.FunctionType], DESCRIBERS[types.MethodType] = _describe_lambda, _describe_method
+DESCRIBERS[types.BuiltinFunctionType] = _describe_builtin
 
 
 @stored("rebuild.bound")
 def bound(_memory: bytes, func: Any, owner: Any) -> Any:
     return types.MethodType(func, owner)
+
+
+@stored("rebuild.method_of")
+def method_of(_memory: bytes, owner: Any, name: str) -> Any:
+    return getattr(owner, name)
 
 
 @stored("rebuild.bare_lambda")

@@ -12,7 +12,7 @@ import weakref
 from collections import deque
 from collections.abc import Container, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from types import CodeType, FunctionType, ModuleType
+from types import BuiltinMethodType, CodeType, FunctionType, ModuleType
 from typing import Any
 
 from nbos_kernel.internal.objects import layouts
@@ -29,6 +29,7 @@ from nbos_kernel.settings import holders, statements
 _SAMPLE = 16
 # A trial fails if the code names more objects of its library, or leads to more.
 _MOST_NAMED, _MOST_REACHED = 500, 20_000
+_LINKS = (tuple, list, dict, set, BuiltinMethodType)
 _TABLES = (dict, list, set, deque, weakref.WeakSet, weakref.WeakValueDictionary, weakref.WeakKeyDictionary)
 
 
@@ -87,7 +88,7 @@ def _is_carried(value: Any, given: set[int], data: Container[int], levels: int) 
         return False
     if id(value) in given:
         return True
-    parts = [value()] if cls is weakref.ref else gc.get_referents(value) if cls in (tuple, list, dict, set) else None
+    parts = [value()] if cls is weakref.ref else gc.get_referents(value) if cls in _LINKS else None
     return parts is not None and levels > 0 and all(_is_carried(it, given, data, levels - 1) for it in parts[:_SAMPLE])
 
 

@@ -261,6 +261,8 @@ def _is_value_of_a_library(cls: Any) -> bool:
 def _describer(cls: Any) -> Describer:
     if (kind := described(cls)) is not None:
         return kind.describer(cls)
+    if cls is slice:
+        return b"", (of_referents, cls)
     if issubclass(cls, array.array):
         return packed.describer(cls) if not adds_fields(cls, array.array) and not _has_code_for_copies(cls) else None
     return (b"", (struct_sequence, cls)) if _is_struct_sequence(cls) else None
@@ -287,6 +289,11 @@ def _is_struct_sequence(cls: Any) -> bool:
 @stored("rebuild.struct_sequence")
 def struct_sequence(_memory: bytes, cls: Any, *referents: Any) -> Any:
     return cls(referents[referents[0] is cls :][: cls.n_fields])
+
+
+@stored("rebuild.of_referents")
+def of_referents(_memory: bytes, cls: Any, *referents: Any) -> Any:
+    return cls(*referents)
 
 
 def _slots(cls: type) -> dict[str, Any]:
