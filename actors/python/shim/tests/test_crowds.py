@@ -81,12 +81,21 @@ BY_ID = (
     def has(self, it): return id(it) in self.more
 """
 )
+ELSEWHERE = """
+import mmap
+_memory = mmap.mmap(-1, 4000)
+class Item:
+    def __init__(self, n, content=b"a"): self.n = n; _memory.seek(n); _memory.write(content)
+    def read(self): return _memory[self.n : self.n + 1]
+    def __reduce__(self): return Item, (self.n, self.read())
+"""
 NEEDED = {
     "addresses in one instance, after the trial": (BY_ID, "x[7].add(x[9])", "x[7].has(x[9])"),
     "a socket in one instance, after the trial": (SOCKET, "x[7] = lib.Item(7, True)", "x[7].line.fileno() > 0"),
     "numbers from a table": (CODED.replace("TABLE", "_cache"), "pass", "lib.Item(7).code == x[7].code"),
     "numbers from the table of a function": (CODED.replace("TABLE", "_table()"), "pass", "lib.Item(7).code == x[7].code"),
     "one instance for each value": (INTERNED, "pass", "lib.Item(7) is x[7]"),
+    "content in compiled code": (ELSEWHERE, "pass", "x[7].read()"),
     "an object of the library": (UNIT, "pass", "lib.Item(1).unit is x[7].unit"),
 }
 
@@ -109,3 +118,9 @@ def test_python_walks_few_of_them_also_after_a_move(tmp_path, source, change, sh
             nodes, walked = map(int, session.run(change, FACTS).split())
             assert nodes > 20 * walked
             session.move()
+
+
+def test_a_trial_keeps_no_instance_alive(tmp_path):
+    importing = with_library(tmp_path, PASSING["a state"][0])
+    counting = "del x; sum(type(it) is lib.Item for it in gc.get_objects())"
+    check_beside_plain([importing, "import gc; gc.disable()", MAKING, counting])

@@ -162,6 +162,43 @@ def test_the_object_that_a_cached_function_keeps_travels_once_a_cell_has_changed
     check_beside_plain([with_library(tmp_path, CACHED), start, setting, MOVE, asking, *later])
 
 
+ON_DEMAND = """
+import contextvars, functools
+class Config:
+    def __init__(self): self.paths, self.limits = ["a"], {"a": 1}
+@functools.cache
+def plugins(): return ["a"]
+@functools.cache
+def _hooks(): return []
+@functools.cache
+def words(): return {"a"}
+@functools.cache
+def settings(): return Config()
+_config, _bound = None, {}
+def config():
+    global _config
+    if _config is None: _config = Config()
+    return _config
+def hook(function): _hooks().append(function); return function
+def bind(name, value): return _bound.setdefault("lib_" + name, contextvars.ContextVar(name)).set(value)
+def show(): return plugins(), [it() for it in _hooks()], words(), vars(settings()), vars(config()), [it.get() for it in _bound.values()]
+"""
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        ["lib.plugins().append(3)", "lib.words().discard('a')", "lib.config().paths.insert(0, 'b')", "@lib.hook\ndef one(): return 1"],
+        pytest.param(["lib.plugins()[0] = 1", "del lib.config().limits['a']", "lib.settings().paths.pop()"], marks=pytest.mark.heavy),
+        pytest.param(["it = lib.settings()", MOVE, "it.paths.append(1)"], marks=pytest.mark.heavy),
+        pytest.param(["lib.bind('a', 1);", MOVE, "lib.show()", "lib.bind('a', 2);"], marks=pytest.mark.heavy),
+    ],
+    ids=["methods", "items", "a variable", "context variables"],
+)
+def test_a_change_travels_also_if_its_cell_has_made_the_library_s_object(tmp_path, steps):
+    check_beside_plain([with_library(tmp_path, ON_DEMAND), *steps, CRASH, "lib.show()", MOVE, "lib.show()"])
+
+
 HELPERS = """
 class Meta(type):
     def __init__(cls, name, bases, members):

@@ -24,7 +24,7 @@ from types import FunctionType, ModuleType
 from typing import Any
 
 from nbos_kernel.compat import cloudpickle
-from nbos_kernel.internal.settings import verdicts
+from nbos_kernel.internal.settings import first_use, verdicts
 from nbos_kernel.internal.settings.census import Change
 from nbos_kernel.internal.settings.held_code import Held
 from nbos_kernel.internal.settings.observer import Observer
@@ -204,12 +204,18 @@ class LibraryState(Setting):
             if row is None or id(value) in self._paths or id(value) in apart or holders.is_value(type(value)):
                 continue
             if row.anchor is not None:
-                if row.anchor[0].how not in (ITEM, CONTENT, holders.RESULT) and holders.is_holder(value):
-                    yield row.anchor[0].change(row.anchor[1], None), Verdict.GIVEN
+                whole = row.anchor[0].change(row.anchor[1], MISSING if row.anchor[0].how == holders.RESULT else None)
+                if whole.how not in (ITEM, CONTENT) and holders.is_holder(value) and not self._describes_process(whole):
+                    yield whole, Verdict.GIVEN
             elif holders.is_holder(value) and holders.path_of(value) is None:
                 parts = verdicts.inside(value, lambda it: holders.is_fixed(it) or id(it) in apart)
                 if all(holders.is_fixed(it) or holders.is_holder(it) or type(it) is tuple or id(it) in apart for it in parts):
                     self._share(self._path_of(value))
+
+    def _describes_process(self, change: Change) -> bool:
+        """A function is often cached because it asks the system."""
+        parts = verdicts.inside(change.now, self._is_old) if change.how == holders.RESULT else ()
+        return not {os.getpid(), os.uname().nodename}.isdisjoint(it for it in parts if type(it) in (int, str))
 
     def _share(self, path: Path | None) -> None:
         if path is not None and (tag := holders.tag_of(path)) and not (Context.has_older_nodes and ITEM in dict(path[1])):
@@ -271,25 +277,9 @@ class LibraryState(Setting):
                     self.stay(change.library, f"too much has changed in {holders.text_of(change.path)}")
             else:
                 if row.anchor is None or verdict >= Verdict.GIVEN:
-                    yield _anchored(change), verdict
+                    yield first_use.anchored(change), verdict
                 if verdict <= Verdict.ALONG and (change.how not in (ITEM, CONTENT) or cell.has(change.key)):
-                    yield from self._made(change)
-
-    def _made(self, change: Change) -> Iterator[tuple[Change, Verdict]]:
-        """The library has made an object on demand, and the same cell may have set something in it."""
-        cell = self._observer.evidence
-        rows = self._census.follow(change)
-        keywords = cell.keywords() if rows else ()
-        has_maker = rows and holders.maker_of(change.holder, change.key) is not None
-        for row in rows:
-            for it in map(row.change, list(row.copy)[:_MOST_OTHER]):
-                is_named = type(it.key) is str and (it.key.lstrip("_") in cell.stores or it.key in keywords)
-                if is_named or cell.has(it.now) or row.holder is change.now and type(it.now) in ATOMS and change.how != ITEM:
-                    verdict = verdicts.judge(it, cell, self._is_old, is_fresh=True)
-                    if verdict is Verdict.MEANT or verdict is Verdict.GIVEN and change.how != ITEM:
-                        yield _anchored(it), verdict
-                    elif has_maker and verdict is Verdict.LIKELY and row.holder is change.now:
-                        yield it, verdict
+                    yield from first_use.changes(change, census.follow(change), cell, self._is_old)
 
     def _take(self, library: str, judged: dict[Any, tuple[Change, Verdict]], changes: Iterable[Change] = ()) -> None:
         """Half of a change could damage the library, so nothing travels beside a place that pins it."""
@@ -569,16 +559,6 @@ class LibraryState(Setting):
                     self._waiting[member] = ""
                     news.append(f"NB0901: this cell ran without {text}, which could not be set on this host ({why})")
         return news
-
-
-def _anchored(change: Change) -> Change:
-    """The change of the nearest place that every process finds."""
-    if change.row is None or change.row.anchor is None:
-        return change
-    row, key = change.row.anchor
-    if holders.maker_of(row.holder, key) is not None and all(how != CONTENT for how, _ in change.path[1]):
-        return change
-    return row.change(key, row.copy.get(key, MISSING))
 
 
 def _has_key(change: Change) -> bool:

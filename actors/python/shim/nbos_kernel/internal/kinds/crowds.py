@@ -18,7 +18,7 @@ from typing import Any
 from nbos_kernel.internal.objects import layouts
 from nbos_kernel.internal.objects.heap import Scan
 from nbos_kernel.internal.objects.scanner import Refused
-from nbos_kernel.internal.settings import writers
+from nbos_kernel.internal.settings import verdicts, writers
 from nbos_kernel.kinds import instances, pickle_hooks
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.libraries import is_compiled_function, library_of
@@ -66,7 +66,10 @@ def _passes(sample: list[Any]) -> bool:
     if data is None or any(type(it) is cls for it in data.values()):
         return False
     for obj, answer in zip(sample, answers):
-        given = set(map(id, pickle_hooks.contents(answer[1:3], 4)))
+        given = {id(it): it for it in pickle_hooks.contents(answer[1:3], 4)}
+        own = set(map(id, verdicts.inside(obj, holders.is_fixed)))
+        if any(_is_further_state(it) for key, it in given.items() if key not in own):
+            return False
         for name, value in instances.all_attributes(obj).items():
             if pickle_hooks.is_derived(name) and name not in _names_in(answer[2:3]):
                 return False
@@ -75,11 +78,17 @@ def _passes(sample: list[Any]) -> bool:
     return True
 
 
+def _is_further_state(it: Any) -> bool:
+    """The hook has made this object, perhaps from a file or from compiled code. Names and numbers are usual in any answer."""
+    cls: Any = type(it)
+    return cls is bytes or not (cls in _LINKS or is_value(cls) or callable(it))
+
+
 def _names_in(state: Any) -> set[Any]:
     return {name for it in pickle_hooks.contents(state, 2) if type(it) is dict for name in it}
 
 
-def _is_carried(value: Any, given: set[int], data: Container[int], levels: int) -> bool:
+def _is_carried(value: Any, given: Container[int], data: Container[int], levels: int) -> bool:
     """Whether a copy of the attribute is as good as the one that the hooks would give."""
     cls: Any = type(value)
     if is_value(cls) or issubclass(cls, (str, type)):

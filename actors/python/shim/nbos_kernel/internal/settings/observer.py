@@ -170,6 +170,7 @@ class Observer:
             return
         reached.again(code)
         codes = reached.pieces
+        self.evidence.codes.update(codes)
         for part in codes:
             self.evidence.names.update(part.co_names)
             self.evidence.constants.update(it for it in statements.constants(part) if type(it) in (str, int, float) and it != "")

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import collections
+import contextvars
 import enum
 import os
 import re
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
-from types import FunctionType, ModuleType
+from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 from nbos_kernel.internal.settings import writers
@@ -54,6 +55,7 @@ class Evidence:
     names: set[str] = field(default_factory=set)
     stores: set[str] = field(default_factory=set)
     constants: set[Any] = field(default_factory=set)
+    codes: set[CodeType] = field(default_factory=set)
     # The identities of the values of its variables.
     objects: set[int] = field(default_factory=set)
 
@@ -81,6 +83,8 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
         return Verdict.OWN
     if how == ITEM and holders.count_of(now) is not None and not is_fresh:
         return Verdict.MEANT
+    if how == ITEM and type(now) is contextvars.ContextVar and now in contextvars.copy_context() and not is_fresh:
+        return Verdict.GIVEN
     rows = list(_upwards(change.row))
     is_table = how in (ITEM, CONTENT)
     above = [it.key for it in rows if it.parent is not None and it.parent.how == ATTRIBUTE and not is_a(it.holder, type)]
