@@ -89,6 +89,18 @@ class Item:
     def read(self): return _memory[self.n : self.n + 1]
     def __reduce__(self): return Item, (self.n, self.read())
 """
+WEAK = """
+import weakref
+_cache = weakref.WeakValueDictionary()
+class Thing: pass
+def Item(n): return _cache.setdefault(str(n), Thing())
+"""
+NAMED = """
+class Item:
+    def __init__(self, n): self.n, self.name = n, hex(id(self))
+    def __reduce__(self): return Item, (self.n,)
+    def is_right(self): return self.name == hex(id(self))
+"""
 NEEDED = {
     "addresses in one instance, after the trial": (BY_ID, "x[7].add(x[9])", "x[7].has(x[9])"),
     "a socket in one instance, after the trial": (SOCKET, "x[7] = lib.Item(7, True)", "x[7].line.fileno() > 0"),
@@ -96,6 +108,7 @@ NEEDED = {
     "numbers from the table of a function": (CODED.replace("TABLE", "_table()"), "pass", "lib.Item(7).code == x[7].code"),
     "one instance for each value": (INTERNED, "pass", "lib.Item(7) is x[7]"),
     "content in compiled code": (ELSEWHERE, "pass", "x[7].read()"),
+    "a weak table": (WEAK, "pass", "lib.Item(7) is x[7]"),
     "an object of the library": (UNIT, "pass", "lib.Item(1).unit is x[7].unit"),
 }
 
@@ -118,6 +131,15 @@ def test_python_walks_few_of_them_also_after_a_move(tmp_path, source, change, sh
             nodes, walked = map(int, session.run(change, FACTS).split())
             assert nodes > 20 * walked
             session.move()
+
+
+@pytest.mark.heavy
+def test_a_constructor_that_uses_its_address_runs_in_each_load(tmp_path):
+    """The check of copies would put the old name back, as it does for a single instance."""
+    with moving(NBOS_CHECK="off") as session:
+        session.run(with_library(tmp_path, NAMED), MAKING)
+        session.crash()
+        assert session.run("x[7].is_right()") == "True"
 
 
 def test_a_trial_keeps_no_instance_alive(tmp_path):

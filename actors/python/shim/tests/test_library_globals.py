@@ -180,7 +180,9 @@ def config():
     if _config is None: _config = Config()
     return _config
 def hook(function): _hooks().append(function); return function
-def bind(name, value): return _bound.setdefault("lib_" + name, contextvars.ContextVar(name)).set(value)
+def bind(name, value):
+    if (key := "lib_" + name) not in _bound: _bound[key] = contextvars.ContextVar(key)
+    return _bound[key].set(value)
 def show(): return plugins(), [it() for it in _hooks()], words(), vars(settings()), vars(config()), [it.get() for it in _bound.values()]
 """
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import gc
 import itertools
-import os
 import weakref
 from collections import deque
 from collections.abc import Container, Iterable, Iterator
@@ -44,6 +43,8 @@ def trials(scan: Scan) -> Iterator[None]:
         yield
     except _Untried as untried:
         scan.leaves_out_more = True
+        # The frames of the walk would lie in a cycle, with the notebook's objects.
+        untried.__traceback__ = None
         for sample in untried.args:
             has_passed = False
             with suppress(Exception):  # code of the library
@@ -92,7 +93,7 @@ def _is_carried(value: Any, given: Container[int], data: Container[int], levels:
     """Whether a copy of the attribute is as good as the one that the hooks would give."""
     cls: Any = type(value)
     if is_value(cls) or issubclass(cls, (str, type)):
-        return cls is not int or value != os.getpid()
+        return True
     if id(value) in data and not holders.is_fixed(value):
         return False
     if id(value) in given:
@@ -102,7 +103,7 @@ def _is_carried(value: Any, given: Container[int], data: Container[int], levels:
 
 
 def _data_of_library(cls: type, makers: list[Any]) -> dict[int, Any] | None:
-    """The objects to which the code of a pickle and of its load leads. None if that code may change its library."""
+    """The objects to which the hooks and the makers lead. None if their code may change its library, or depend on its process."""
     packages = {_package(it) for it in (*cls.__mro__, type(cls))} - {"builtins"}
     names = {*pickle_hooks.HOOKS, "__setstate__", "__new__"}
     if not all(it in pickle_hooks.BARE for it in makers):
@@ -117,7 +118,7 @@ def _data_of_library(cls: type, makers: list[Any]) -> dict[int, Any] | None:
         if len(found) > _MOST_NAMED:
             return None
         for it in new.values():
-            if is_compiled_function(it) and library_of(it) is not None:
+            if type(it) is holders.CACHED or (is_compiled_function(it) and library_of(it) is not None):
                 return None
             for function in holders.functions_of(it):
                 for code in _codes(function.__code__) if library_of(function) or _package(function) in packages else ():
@@ -127,7 +128,7 @@ def _data_of_library(cls: type, makers: list[Any]) -> dict[int, Any] | None:
             if not holders.functions_of(it) and (library_of(it) or _package(it) in packages):
                 spaces += map(holders.attributes, it.__mro__[:-1] if is_a(it, type) else (it, *type(it).__mro__[:-1]))
     is_writing = any(_may_write(code, [*_own_values(function, code), *_values(spaces, code.co_names)], spaces) for code, function in codes)
-    return None if is_writing else _below(found.values())
+    return None if is_writing or any(_asks_for_process(code) for code, _ in codes) else _below(found.values())
 
 
 def _package(it: Any) -> str | None:
@@ -157,6 +158,11 @@ def _may_write(code: CodeType, named: list[Any], spaces: list[Any]) -> bool:
     return (can_fill or hands_out) and any(is_a(it, *_TABLES) for it in named)
 
 
+def _asks_for_process(code: CodeType) -> bool:
+    """An address or a process id may end up in a text or a small number, where no scan notices it."""
+    return "getpid" in code.co_names or any(it.names in (("id",), ("hash",)) for it in statements.chains(code))
+
+
 def _below(roots: Iterable[Any]) -> dict[int, Any] | None:
     found: dict[int, Any] = {}
     level = list(roots)
@@ -164,5 +170,5 @@ def _below(roots: Iterable[Any]) -> dict[int, Any] | None:
         new = {id(it): it for it in level if id(it) not in found and not is_a(it, type, ModuleType, FunctionType)}
         found |= new
         # A logger would lead to all objects of the process.
-        level = gc.get_referents(*(it for it in new.values() if is_a(it, tuple, holders.CACHED, *_TABLES) or library_of(it)))
+        level = gc.get_referents(*(it for it in new.values() if is_a(it, tuple, *_TABLES) or library_of(it)))
     return None if level else found

@@ -8,6 +8,7 @@ import copyreg
 import enum
 import functools
 import gc
+import itertools
 import struct
 import sys
 import weakref
@@ -21,7 +22,8 @@ from nbos_kernel.internal.objects.slot_hooks import HOOKS, only_pass_slots
 from nbos_kernel.objects.classify import defines, is_notebook_class
 from nbos_kernel.objects.digests import Named
 from nbos_kernel.objects.kind import Kind, Sharing, known
-from nbos_kernel.objects.survey import is_value
+from nbos_kernel.objects.libraries import library_of
+from nbos_kernel.objects.survey import MANY, is_value
 from nbos_kernel.stored import stored
 
 # As in `reader.rs`.
@@ -159,6 +161,8 @@ def _in_memory(cls: Any) -> Layout:
 
 def to_copy(cls: Any, *, is_trusted: bool = False) -> Layout:
     """For a scan. The scanner writes an object if, moreover, a loader can make it without code of its class."""
+    if cls is slice:  # it has a hash since Python 3.12, but may hold a list
+        return Layout(Sort.DESCRIBED, has_own_hash=True, function=(b"", (of_referents, cls)))
     if is_value(cls) or _is_value_of_a_library(cls):
         return Layout(_SORTS.get(cls, Sort.VALUE))
     if _is_array(cls):
@@ -182,7 +186,7 @@ def to_copy(cls: Any, *, is_trusted: bool = False) -> Layout:
     defined = {name for base in bases for name in vars(base)}
     # The notebook's own hooks are left out, as in ``kinds/instances``.
     hooks = {name for base in bases if not is_notebook_class(base) for name in vars(base).keys() & (_HOOKS | _MAKERS)}
-    if not defined.isdisjoint(("__getattribute__", "__class__")):
+    if not defined.isdisjoint(("__getattribute__", "__class__")) or _is_interned(cls):
         return _OTHER
     if is_trusted or _TRIED.get(cls):
         hooks = set()
@@ -199,6 +203,15 @@ def to_copy(cls: Any, *, is_trusted: bool = False) -> Layout:
         return _OTHER
     has_content = layout.sort is not Sort.INSTANCE or bool(layout.atom)
     return layout._replace(is_raw=has_content or not defined.isdisjoint(("__new__", "__setstate__", "__getattr__")))
+
+
+def _is_interned(cls: Any) -> bool:
+    """Whether a weak table of its library has instances. Their copies have to enter it (``interned``)."""
+    if not cls.__weakrefoffset__ or library_of(cls) is None:
+        return False
+    spaces = [list(vars(it).values()) for it in (*cls.__mro__[:-1], type(cls), sys.modules.get(cls.__module__, cls))]
+    tables = [it for values in spaces for it in values if type(it) is weakref.WeakValueDictionary]
+    return any(type(it) is cls for table in tables for it in itertools.islice(table.values(), MANY))
 
 
 def needs_trial(cls: Any) -> bool:
@@ -261,8 +274,6 @@ def _is_value_of_a_library(cls: Any) -> bool:
 def _describer(cls: Any) -> Describer:
     if (kind := described(cls)) is not None:
         return kind.describer(cls)
-    if cls is slice:
-        return b"", (of_referents, cls)
     if issubclass(cls, array.array):
         return packed.describer(cls) if not adds_fields(cls, array.array) and not _has_code_for_copies(cls) else None
     return (b"", (struct_sequence, cls)) if _is_struct_sequence(cls) else None
