@@ -160,7 +160,10 @@ def _in_memory(cls: Any) -> Layout:
 
 
 def to_copy(cls: Any, *, is_trusted: bool = False) -> Layout:
-    """For a scan. The scanner writes an object if, moreover, a loader can make it without code of its class."""
+    """For a scan. The scanner writes an object if, moreover, a loader can make it without code of its class.
+
+    A class that `is_trusted` counts as if it had passed its trial.
+    """
     if cls is slice:  # it has a hash since Python 3.12, but may hold a list
         return Layout(Sort.DESCRIBED, has_own_hash=True, function=(b"", (of_referents, cls)))
     if is_value(cls) or _is_value_of_a_library(cls):
@@ -206,12 +209,12 @@ def to_copy(cls: Any, *, is_trusted: bool = False) -> Layout:
 
 
 def _is_interned(cls: Any) -> bool:
-    """Whether a weak table of its library has instances. Their copies have to enter it (``interned``)."""
+    """Whether a weak table of its library has instances under names. Their copies have to enter it (``interned``)."""
     if not cls.__weakrefoffset__ or library_of(cls) is None:
         return False
     spaces = [list(vars(it).values()) for it in (*cls.__mro__[:-1], type(cls), sys.modules.get(cls.__module__, cls))]
     tables = [it for values in spaces for it in values if type(it) is weakref.WeakValueDictionary]
-    return any(type(it) is cls for table in tables for it in itertools.islice(table.values(), MANY))
+    return any(type(it) is cls and type(key) in (str, tuple) for table in tables for key, it in itertools.islice(table.items(), MANY))
 
 
 def needs_trial(cls: Any) -> bool:
@@ -231,7 +234,6 @@ def note_trial(cls: type, *, has_passed: bool) -> None:
 def distrust(outside: list[Any]) -> bool:
     """The tried classes among these objects use their hooks from now on. False if there are none."""
     found = [it for it in outside if issubclass(type(it), type) and _TRIED.get(it)] if _TRIED else []
-    found = [it for it in found if any(vars(base).keys() & (_HOOKS | _MAKERS) for base in it.__mro__ if base not in _SORTS)]
     for cls in found:
         note_trial(cls, has_passed=False)
     return bool(found)
