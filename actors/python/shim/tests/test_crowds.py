@@ -142,6 +142,15 @@ def test_a_constructor_that_uses_its_address_runs_in_each_load(tmp_path):
         assert session.run("x[7].is_right()") == "True"
 
 
+@pytest.mark.heavy
+@pytest.mark.parametrize("loading", ["self.n = None", "vars(self)['n'] = None", "self.close()\n    def close(self): self.n = None"])
+def test_a_hook_that_resets_an_attribute_runs_in_each_load(tmp_path, loading):
+    with moving(NBOS_CHECK="off") as session:
+        session.run(with_library(tmp_path, STATE.replace("LOADING", loading)), MAKING)
+        session.crash()
+        assert session.run("x[7].n is None") == "True"
+
+
 def test_a_trial_keeps_no_instance_alive(tmp_path):
     importing = with_library(tmp_path, PASSING["a state"][0])
     counting = "del x; sum(type(it) is lib.Item for it in gc.get_objects())"

@@ -64,7 +64,7 @@ def _passes(sample: list[Any]) -> bool:
         return False
     makers = [it for answer in answers for it in (answer[0], *answer[5:])]
     data = _data_of_library(cls, makers)
-    if data is None or any(type(it) is cls for it in data.values()):
+    if data is None or pickle_hooks.resets(cls) or any(type(it) is cls for it in data.values()):
         return False
     for obj, answer in zip(sample, answers):
         given = {id(it): it for it in pickle_hooks.contents(answer[1:3], 4)}
