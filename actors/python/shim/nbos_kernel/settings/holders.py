@@ -20,11 +20,13 @@ import random
 import sys
 import threading
 import types
+import weakref
 from collections.abc import Callable
 from contextlib import suppress
 from types import FunctionType, ModuleType
 from typing import Any
 
+from nbos_kernel.internal.settings import contents
 from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.objects.libraries import is_compiled_function, library_of
 from nbos_kernel.objects.originals import MISSING, ORIGINALS
@@ -39,12 +41,14 @@ ATTRIBUTE, ITEM, CELL, CONTENT, CONTEXT = "attribute", "item", "cell", "content"
 STATE = "state"
 # The place is the object that a function without parameters keeps in its `functools.cache`.
 RESULT = "result"
+# The place is the content of an array, a frame or a stream, or the position of an iterator.
+DATA = "data"
 Step = tuple[str, Any]
 # A module, and the steps from there.
 Path = tuple[str, tuple[Step, ...]]
 
 # Packages of the standard library in whose objects libraries keep options.
-_BAGS = frozenset({"types", "argparse", "collections", "_thread", "configparser"})
+_BAGS = frozenset({"types", "argparse", "collections", "_thread", "configparser", "queue"})
 _CONTAINERS = (dict, list, set, collections.deque)
 CACHED = type(functools.cache(int))
 _COUNTS = frozenset(map(id, (itertools.count, types.MethodWrapperType)))
@@ -70,7 +74,7 @@ def _step_text(how: str, key: Any) -> str:
         return f"[{_name_of(key)}]"
     if how in (CONTEXT, RESULT):
         return ".get()" if how == CONTEXT else "()"
-    return "" if how in (CONTENT, STATE) else f".{key}" if how == ATTRIBUTE else "." + ".".join(key)
+    return "" if how in (CONTENT, STATE, DATA) else f".{key}" if how == ATTRIBUTE else "." + ".".join(key)
 
 
 def _name_of(key: Any) -> str:
@@ -230,6 +234,10 @@ def get(holder: Any, how: str, key: Any) -> Any:
             return holder.__closure__[key].cell_contents
         if how == CONTEXT:
             return holder.get()
+        if how == DATA:
+            return contents.read(holder)
+        if type(holder) is weakref.WeakKeyDictionary:
+            return holder.data.get(key, MISSING)  # type: ignore[attr-defined]
         if how == RESULT:
             return result if holder.cache_info().currsize and is_holder(result := holder()) else MISSING
         if how == STATE and is_of_numpy(type(holder)):
@@ -261,6 +269,11 @@ def put(holder: Any, how: str, key: Any, value: Any) -> None:
         holder.set_state(pickle.loads(value))
     elif how == STATE:
         random.Random.setstate(holder, value)
+    elif how == DATA:
+        contents.write(holder, value)
+    elif type(holder) is weakref.WeakKeyDictionary:
+        if (target := key()) is not None:
+            holder.pop(target, None) if value is MISSING else holder.update({target: value})
     elif how == RESULT:
         _put_result(holder, value)
     elif how == CELL:
@@ -278,7 +291,7 @@ def put(holder: Any, how: str, key: Any, value: Any) -> None:
 def is_same(how: str, a: Any, b: Any) -> bool:
     if how == CONTENT:
         return len(a) == len(b) and all(map(operator.is_, a, b))
-    return a is b or type(a) is type(b) and (type(a) in ATOMS or how == STATE) and bool(a == b)
+    return a is b or type(a) is type(b) and (type(a) in ATOMS or how in (STATE, DATA)) and bool(a == b)
 
 
 def is_holder(it: Any) -> bool:

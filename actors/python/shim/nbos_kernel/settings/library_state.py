@@ -174,6 +174,7 @@ class LibraryState(Setting):
             self._take(library, judged[library], changes)
         for member, place in list(self._places.items()):
             self._read(member, place)
+        self._census.results.clear()
         self.referred.settle(changes, {(id(it.holder), it.how, it.key) for it in self._places.values()})
         for name, it in list(self.held.items()):
             with suppress(LookupError):
@@ -204,8 +205,8 @@ class LibraryState(Setting):
             if row is None or id(value) in self._paths or id(value) in apart or holders.is_value(type(value)):
                 continue
             if row.anchor is not None:
-                whole = row.anchor[0].change(row.anchor[1], MISSING if row.anchor[0].how == holders.RESULT else None)
-                if whole.how not in (ITEM, CONTENT) and holders.is_holder(value) and not self._describes_process(whole):
+                whole = row.anchor[0].change(row.anchor[1], MISSING if row.anchor[0].how in (holders.RESULT, ITEM) else None)
+                if whole.how != CONTENT and holders.is_holder(value) and not self._describes_process(whole):
                     yield whole, Verdict.GIVEN
             elif holders.is_holder(value) and holders.path_of(value) is None:
                 parts = verdicts.inside(value, lambda it: holders.is_fixed(it) or id(it) in apart)
@@ -262,6 +263,8 @@ class LibraryState(Setting):
             verdict = verdicts.judge(change, cell, self._is_old)
             if verdict >= Verdict.ALONG and change.place in stored:
                 verdict = Verdict.MEANT
+            if verdict is Verdict.LIKELY and first_use.is_effect(change, cell):
+                verdict = Verdict.GIVEN
             idle[_root(change)] += verdict <= Verdict.ALONG and bool(change.path[1])
             if change.library not in self._observer.used and verdict >= Verdict.LIKELY:
                 verdict = Verdict(verdict - 1) if verdict is not Verdict.GIVEN else verdict
@@ -278,8 +281,10 @@ class LibraryState(Setting):
             else:
                 if row.anchor is None or verdict >= Verdict.GIVEN:
                     yield first_use.anchored(change), verdict
-                if verdict <= Verdict.ALONG and (change.how not in (ITEM, CONTENT) or cell.has(change.key)):
-                    yield from first_use.changes(change, census.follow(change), cell, self._is_old)
+                is_asked_for = change.how not in (ITEM, CONTENT) or cell.has(change.key) or id(change.now) in census.results
+                if verdict <= Verdict.ALONG and is_asked_for:
+                    changes += census.since_result(rows := census.follow(change))
+                    yield from first_use.changes(change, rows, cell, self._is_old)
 
     def _take(self, library: str, judged: dict[Any, tuple[Change, Verdict]], changes: Iterable[Change] = ()) -> None:
         """Half of a change could damage the library, so nothing travels beside a place that pins it."""
@@ -335,7 +340,7 @@ class LibraryState(Setting):
     def _is_new_key(self, change: Change) -> bool:
         """Whether the key can travel with its entry, as a weight does in a table of names. A copy of one of the library's would not do."""
         is_new = change.how == ITEM and change.before is MISSING and change.now is not MISSING and not Context.has_older_nodes
-        return is_new and dict.__len__(change.holder) <= _MOST_KEYS and type(change.key) is not tuple and not self._is_old(change.key)
+        return is_new and len(change.row.copy if change.row else change.holder) <= _MOST_KEYS and type(change.key) is not tuple and not self._is_old(change.key)
 
     def _why_it_stays(self, change: Change, verdict: Verdict, *, has_key: bool) -> str | None:
         if not has_key and change.now is not MISSING:

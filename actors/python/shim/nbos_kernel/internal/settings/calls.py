@@ -54,10 +54,14 @@ def _defines(code: CodeType) -> bool:
 
 class Calls:
     """`meet` gets the frames of the user's code that is not known yet. The glance gets those of setters, those that setters reach through
-    short functions, and those to which a definition or a setter passes the user's code. Both come before the frame's code runs."""
+    short functions, and those to which a definition or a setter passes the user's code. Both come before the frame's code runs.
+    `made` gets the results of makers."""
 
-    def __init__(self, statement: CodeType, own: OwnCode, meet: Callable[[FrameType], None], glance: Glance) -> None:
-        self._statement, self._own, self._meet, self._glance = statement, own, meet, glance
+    def __init__(
+        self, statement: CodeType, own: OwnCode, meet: Callable[[FrameType], None], glance: Glance, made: Callable[[Any], None]
+    ) -> None:
+        self._statement, self._own, self._meet, self._glance, self._made = statement, own, meet, glance, made
+        self._makers: dict[int, CodeType] = {}
         self._left, self._has_begun = 0, False
         self._setters: dict[CodeType, set[str]] = {}
         # The running frames whose calls are followed have their setters here, or None if every call counts.
@@ -68,6 +72,11 @@ class Calls:
             self._setters[piece.code] = _setters(piece)
             if not self._has_begun and (self._setters[piece.code] or _runs_file(piece.code) or _defines(piece.code)):
                 self.renew()
+
+    def expect_makers(self, codes: list[CodeType]) -> None:
+        self._makers |= {id(it): it for it in codes}
+        if codes and not self._has_begun:
+            self.renew()
 
     def may_come_to(self, pieces: Iterable[Piece]) -> None:
         """A library may call this code. It stays unknown, so that `meet` gets it if it runs."""
@@ -94,6 +103,9 @@ class Calls:
             self._callers.pop(id(frame), None)
             if frame.f_code == self._statement:
                 self._left = 0
+            elif id(frame.f_code) in self._makers:
+                with suppress(Exception):
+                    self._made(argument)
         elif event == "call" and (
             id(frame.f_back) in self._callers or frame.f_code.co_name == "<module>" or self._own.is_own(frame.f_globals)
         ):

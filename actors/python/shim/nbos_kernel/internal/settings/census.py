@@ -14,6 +14,7 @@ import itertools
 import operator
 import random
 import sys
+import weakref
 from collections.abc import Callable, Container, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -22,11 +23,12 @@ from typing import Any, NamedTuple
 
 from nbos_kernel.compat.numpy import global_generator
 from nbos_kernel.internal.objects import scanner
+from nbos_kernel.internal.settings import contents
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.libraries import KNOWN, library_of
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.settings import collector, holders
-from nbos_kernel.settings.holders import ATTRIBUTE, CELL, CONTENT, CONTEXT, ITEM, RESULT, STATE, Path
+from nbos_kernel.settings.holders import ATTRIBUTE, CELL, CONTENT, CONTEXT, DATA, ITEM, RESULT, STATE, Path
 from nbos_kernel.settings.modules import is_made_here, is_own_module
 
 # A longer table is data. The objects in it are not observed, and beyond the second length the table itself is not.
@@ -37,7 +39,8 @@ _MOST_LATE = 300
 _DEEPEST = 6
 _TABLES = frozenset({dict, list, set, collections.OrderedDict, collections.defaultdict})
 # An instance of these classes is no holder of options, but may get a row.
-_OTHERS = frozenset(map(id, (tuple, object, itertools.count, MethodWrapperType, functools.partial, map, GeneratorType, holders.CACHED)))
+_WEAK = weakref.WeakKeyDictionary
+_OTHERS = frozenset(map(id, (tuple, object, itertools.count, MethodWrapperType, functools.partial, map, GeneratorType, holders.CACHED, _WEAK)))
 
 
 @dataclass(slots=True, eq=False)
@@ -96,7 +99,7 @@ class _Block:
     rows: list[Row] = field(default_factory=list)
     lives: list[Any] = field(default_factory=list)
     signatures: bytes = b""
-    # The scanner cannot read context variables, random generators, counts and caches.
+    # The scanner cannot read context variables, random generators, counts, caches and the content of arrays.
     polled: list[Row] = field(default_factory=list)
 
 
@@ -107,6 +110,8 @@ class Census:
         self._apart = apart
         # The first row of each holder, by its identity.
         self.rows: dict[int, Row] = {}
+        # Arrays and the like stand apart, because pickles must not refer to them by name: a view would lose its base.
+        self._with_data: dict[int, Row] = {}
         self._imported: dict[str, _Block] = collections.defaultdict(_Block)
         # The rows of objects that libraries have made since their import, by their place.
         self._late: dict[Any, _Block] = {}
@@ -114,6 +119,8 @@ class Census:
         # The tables of known libraries have rules of their own, also where another library has imported them.
         self._foreign: dict[int, Any] = {}
         self._is_holder = _Sorts()
+        # The results of makers in this cell, by identity. Each has copies of its holders from the moment of the return.
+        self.results: dict[int, tuple[Any, dict[tuple[int, str, bool], dict[Any, Any]]]] = {}
 
     def extend(self, check: Callable[[], None] = lambda: None) -> None:
         """Notes the modules that are new. If `check` raises, the next call goes on."""
@@ -150,11 +157,35 @@ class Census:
             self._late.pop(change.place, None)
         return block.rows
 
+    def note_result(self, result: Any) -> None:
+        """The library may not keep this object after all, so its copies end with it."""
+        if id(result) in self.rows or id(result) in self.results or len(self.results) > _MOST_LATE:
+            return
+        work, apart, copies = [result], self._apart(), {}
+        for it in itertools.islice(work, _MOST_LATE):
+            if id(it) not in self.rows and id(it) not in apart and self._is_holder[type(it)] and not is_a(it, type):
+                for how, live in _parts(it):
+                    copy = copies[id(it), how, live is it] = _copy(it, how, live)
+                    work += filter(holders.is_holder, itertools.islice(copy[None] if how == CONTENT else copy.values(), _MOST_LATE))
+        if copies:
+            end = functools.partial(self.results.pop, id(result))
+            self.results[id(result)] = weakref.ref(result, end) if type(result).__weakrefoffset__ else result, copies
+
+    def since_result(self, rows: list[Row]) -> list[Change]:
+        """The changes in these new rows since a maker has returned their holders."""
+        first = {key: copy for _, copies in list(self.results.values()) for key, copy in copies.items()}
+        found: list[Change] = []
+        for row in rows if first else ():
+            if (copy := first.get((id(row.holder), row.how, row.live is row.holder))) is not None:
+                row.copy = copy
+                found += _differences(row)
+        return found
+
     def leave(self, place: Any) -> None:
         """The objects that `follow` has found in this place are let go."""
         block = self._late.pop(place, None)
         for row in () if block is None else (*block.rows, *block.polled):
-            self.rows.pop(id(row.holder), None)
+            (self._with_data if row.how == DATA else self.rows).pop(id(row.holder), None)
             for key in row.copy:
                 self.leave((id(row.holder), row.how, key))
 
@@ -180,7 +211,8 @@ class Census:
                     block.lives[at] = () if block.rows[at].live is None else block.rows[at].live
                 block.signatures = now
             for row in block.polled:
-                found += _differences(row)
+                if row.how != DATA or contents.read(row.holder) != row.copy.get(None):
+                    found += _differences(row)
         for change in found:
             self.leave(change.place)
         return [it for it in found if it.row is not None and it.row.is_attached()]
@@ -189,13 +221,13 @@ class Census:
         known, apart, is_holder, rows = self.rows, self._apart(), self._is_holder, block.rows
         work = [(parent, key, it, anchor, 0)]
         for parent, key, it, anchor, depth in work:
-            if id(it) in known or id(it) in apart or id(it) in self._foreign or len(rows) >= most:
+            if id(it) in known or id(it) in self._with_data or id(it) in apart or id(it) in self._foreign or len(rows) >= most:
                 continue
             for how, live in _parts(it):
                 row = Row(parent, key, it, how, live, _copy(it, how, live), anchor)
-                known.setdefault(id(it), row)
+                (self._with_data if how == DATA else known).setdefault(id(it), row)
                 if live is not None:
-                    (block.polled if how in (CONTEXT, STATE, RESULT) else rows).append(row)
+                    (block.polled if how in (CONTEXT, STATE, RESULT, DATA) else rows).append(row)
                 if depth == _DEEPEST:
                     continue
                 if how == CONTENT:
@@ -215,7 +247,7 @@ class Census:
 
 class _Sorts(dict[type, bool]):
     def __missing__(self, cls: type) -> bool:
-        found = id(cls) in _OTHERS or issubclass(cls, type) or holders.holds(cls)
+        found = id(cls) in _OTHERS or issubclass(cls, type) or holders.holds(cls) or contents.access_to(cls) is not None
         if not is_made_here(cls):
             self[cls] = found
         return found
@@ -260,6 +292,10 @@ def _parts(it: Any) -> list[tuple[str, Any]]:
         return [(RESULT, it)] if holders.keeps_result(it) else []
     if cls is contextvars.ContextVar:
         return [(CONTEXT, it)]
+    if cls is _WEAK:
+        return [(ITEM, it.data)] if len(it.data) <= _LONG else []
+    if contents.access_to(cls) is not None:
+        return [] if contents.read(it) is MISSING else [(DATA, it)]
     if id(cls) in _OTHERS:
         return [] if holders.count_in(it) is None else [(STATE, it)]
     if cls is random.Random or holders.is_of_numpy(cls):
@@ -282,6 +318,9 @@ def places_in(holder: Any) -> Iterator[tuple[str, Any, Any]]:
 
 
 def _copy(holder: Any, how: str, live: Any) -> dict[Any, Any]:
+    if type(holder) is _WEAK:
+        # The table's own references have a callback, which could not travel.
+        return {weakref.ref(key): value for it, value in list(live.items()) if (key := it()) is not None}
     if type(live) is dict:
         return live.copy()
     if how == ATTRIBUTE and type(live) is tuple:

@@ -1,4 +1,8 @@
-"""A library makes an object on demand, and the same cell may change it. The census has no earlier copy, so the code has to tell."""
+"""A library makes an object on demand, and the same cell may change it.
+
+The census has a first copy only if it has seen the maker return. The maker's arguments, and the changes without that copy, are read from
+the code.
+"""
 
 from __future__ import annotations
 
@@ -51,6 +55,20 @@ def anchored(change: Change) -> Change:
     return row.change(key, row.copy.get(key, MISSING))
 
 
+def is_effect(change: Change, cell: Evidence) -> bool:
+    """Whether the change is in such an object, and the cell calls a function for its effect that asks the object's maker."""
+    if change.row is None or change.row.anchor is None:
+        return False
+    row, key = change.row.anchor
+    name, code = (row.key, None) if row.how == RESULT else (key, verdicts.writers_of(row.change(key)))
+    return any(map(_is_for_effect, _called(change.path[0], {name, *(code.fillers if code else ())}, cell)))
+
+
+def _called(home: str, names: set[Any], cell: Evidence) -> list[CodeType]:
+    """The functions of a module that the cell names, and that use one of these names."""
+    return [it for it in writers.codes_of(home) if it.co_name in cell.names and it.co_name not in names and names.intersection(it.co_names)]
+
+
 def _is_edited(row: Row, parent: Row, cell: Evidence) -> bool:
     """Whether the cell edits this container, or calls a function of the library for that effect."""
     name, home = parent.key if parent.how == RESULT else row.key, row.path()[0]
@@ -58,9 +76,8 @@ def _is_edited(row: Row, parent: Row, cell: Evidence) -> bool:
         return False
     makers = writers.of((home,), name, is_table=False).fillers if parent.parent is None else set()
     names = {name, name.lstrip("_"), *makers}
-    called = [it for it in writers.codes_of(home) if it.co_name in cell.names and it.co_name not in makers]
-    codes = (it for it in (*cell.codes, *called) if not names.isdisjoint(it.co_names) and (it in cell.codes or _is_for_effect(it)))
-    return any(not names.isdisjoint(_edited_by(it)) for it in codes)
+    codes = [it for it in cell.codes if not names.isdisjoint(it.co_names)]
+    return any(not names.isdisjoint(_edited_by(it)) for it in (*codes, *filter(_is_for_effect, _called(home, names, cell))))
 
 
 def _is_for_effect(code: CodeType) -> bool:

@@ -16,6 +16,7 @@ from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any
 
 from nbos_kernel.compat import stdlib
+from nbos_kernel.internal.settings import makers
 from nbos_kernel.internal.settings.aliases import Aliases
 from nbos_kernel.internal.settings.calls import Calls
 from nbos_kernel.internal.settings.census import Census, Change
@@ -123,7 +124,7 @@ class Observer:
 
     def _follow(self, statement: CodeType) -> Calls:
         if self._calls is None:
-            self._calls = Calls(statement, self._own, self._meet, self._glance)
+            self._calls = Calls(statement, self._own, self._meet, self._glance, self.census.note_result)
             self._expect(self._own.add(statement, self._namespace))
         return self._calls
 
@@ -144,6 +145,7 @@ class Observer:
         pieces = self._users(pieces)
         if self.used:
             self.settle()
+            self._calls.expect_makers(makers.reached(pieces, lambda it: id(it) in self.census.rows))
             new = self._watches_of(pieces)
             # A library that is watched already may have the statement's own changes.
             if self._has_run and (fresh := {it.library for it, _ in new} - {it.library for it, _ in self._watches}):

@@ -6,8 +6,10 @@ import collections
 import contextvars
 import enum
 import os
+import queue
 import re
 import sys
+import weakref
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from types import CodeType, FunctionType, ModuleType
@@ -81,6 +83,10 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
         return Verdict.MEANT if is_seeded and not is_fresh and not Context.has_older_nodes else Verdict.OWN
     if how == holders.RESULT:
         return Verdict.OWN
+    if how == holders.DATA:
+        is_late = change.row is not None and change.row.anchor is not None
+        is_needed = not is_late or not cell.names.isdisjoint(it.key for it in _upwards(change.row) if type(it.key) is str)
+        return Verdict.GIVEN if is_needed and not is_fresh and not Context.has_older_nodes else Verdict.OWN
     if how == ITEM and holders.count_of(now) is not None and not is_fresh:
         return Verdict.MEANT
     if how == ITEM and type(now) is contextvars.ContextVar and now in contextvars.copy_context() and not is_fresh:
@@ -97,6 +103,13 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     if is_table and any(_is_compiled_on_demand(it.holder, change.library) for it in rows):
         return Verdict.CACHE
     name, code = _writers(change, rows)
+    if type(holder) is weakref.WeakKeyDictionary:
+        # Most weak tables are caches, or notes on the library's own objects.
+        is_set = id(key()) in cell.objects and not cell.names.isdisjoint((name, *code.setters)) and not Context.has_older_nodes
+        return Verdict.MEANT if is_set and not is_fresh else Verdict.OWN
+    if any(type(it.holder).__module__ == queue.__name__ for it in rows):
+        # A queue that only the library uses has work for the threads of its process.
+        return Verdict.OWN if cell.names.isdisjoint(above) or is_fresh else Verdict.MEANT
     is_held = not is_fresh and any(id(it.holder) in cell.objects and not is_a(it.holder, type, ModuleType) for it in rows)
     if how != ATTRIBUTE and not is_fresh and (name in cell.names and not code.fillers or id(holder) in cell.objects):
         return Verdict.MEANT
@@ -184,7 +197,7 @@ def is_numbering(change: Change) -> bool:
     before, now, row = 0 if change.before is MISSING else change.before, change.now, change.row
     if type(now) is not int or type(before) is not int or not before < now < _LARGEST or Context.has_older_nodes:
         return False
-    if row is None or row.anchor is not None or not holders.is_key(change.key) or _is_of_process(change.key):
+    if row is None or row.anchor is not None or change.how == holders.DATA or not holders.is_key(change.key) or _is_of_process(change.key):
         return False
     if change.how == holders.STATE:
         return True
