@@ -105,6 +105,8 @@ class Group:
     looked: int = -1
     # See ``seals`` and ``heap``.
     seal: int | None = None
+    # A seal has failed, or has broken although the pickle was the same.
+    seals_in_vain: bool = False
     units: list[Unit | Column] = field(default_factory=list)
     # The number of objects that only their hooks could describe for the last seal.
     hooked: int = 0

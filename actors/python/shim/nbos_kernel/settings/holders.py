@@ -43,6 +43,8 @@ STATE = "state"
 RESULT = "result"
 # The place is the content of an array, a frame or a stream, or the position of an iterator.
 DATA = "data"
+# The place is the length of a container that is too long for a copy. It never travels.
+LENGTH = "length"
 Step = tuple[str, Any]
 # A module, and the steps from there.
 Path = tuple[str, tuple[Step, ...]]
@@ -74,7 +76,7 @@ def _step_text(how: str, key: Any) -> str:
         return f"[{_name_of(key)}]"
     if how in (CONTEXT, RESULT):
         return ".get()" if how == CONTEXT else "()"
-    return "" if how in (CONTENT, STATE, DATA) else f".{key}" if how == ATTRIBUTE else "." + ".".join(key)
+    return "" if how in (CONTENT, STATE, DATA, LENGTH) else f".{key}" if how == ATTRIBUTE else "." + ".".join(key)
 
 
 def _name_of(key: Any) -> str:
@@ -234,6 +236,8 @@ def get(holder: Any, how: str, key: Any) -> Any:
             return holder.__closure__[key].cell_contents
         if how == CONTEXT:
             return holder.get()
+        if how == LENGTH:
+            return container_of(type(holder)).__len__(holder)
         if how == DATA:
             return contents.read(holder)
         if type(holder) is weakref.WeakKeyDictionary:

@@ -167,7 +167,9 @@ class LibraryState(Setting):
         while observer.unread:
             self.stay(*observer.unread.popitem())
         judged: dict[str, dict[Any, tuple[Change, Verdict]]] = collections.defaultdict(dict)
-        for change, verdict in (*self._judge(changes), *self._bound(scope.names)):
+        observer.late_tables.note(changes, is_new=True)
+        found = [*self._judge(changes), *self._bound(scope.names)]
+        for change, verdict in (*found, *self._of_large_tables(found, changes)):
             if verdict > judged[change.library].get(change.place, (change, Verdict.CACHE))[1]:
                 judged[change.library][change.place] = change, verdict
         for library in judged.keys() | (self._kept.keys() & {it.library for it in changes}):
@@ -252,7 +254,7 @@ class LibraryState(Setting):
                 else:
                     yield change, Verdict.MEANT
                 continue
-            if row.live is None or holders.is_patched(change.holder, change.how, change.key):
+            if row.live is None or change.how == holders.LENGTH or holders.is_patched(change.holder, change.how, change.key):
                 continue
             if counts[id(change.holder)] <= _MOST_OTHER and verdicts.is_numbering(change):
                 self._add(change.library, change, Verdict.GIVEN).is_counter = True
@@ -285,6 +287,21 @@ class LibraryState(Setting):
                 if verdict <= Verdict.ALONG and is_asked_for:
                     changes += census.since_result(rows := census.follow(change))
                     yield from first_use.changes(change, rows, cell, self._is_old)
+
+    def _of_large_tables(self, found: list[tuple[Change, Verdict]], changes: list[Change]) -> Iterator[tuple[Change, Verdict]]:
+        """The census sees too little of a large table to send single entries."""
+        cell, whole = self._observer.evidence, set[str]()
+        for load in self._observer.late_tables.edited(found, changes, cell):
+            if type(load.row.holder) is load.row.cls:
+                yield from ((it, Verdict.MEANT) for it in load.changes())
+            else:
+                self.stay(load.changes()[0].library, f"{holders.text_of(load.row.path())} has got another class")
+            whole.add(load.row.path()[0])
+        for it in changes:
+            if it.how == holders.LENGTH and it.path[0] not in whole:
+                has_company = any(verdict >= Verdict.GIVEN and other.library == it.library for other, verdict in found)
+                if verdicts.has_grown_by_cell(it, cell, has_company=has_company):
+                    self.stay(it.library, f"{holders.text_of(it.path)} is too large to find its changes")
 
     def _take(self, library: str, judged: dict[Any, tuple[Change, Verdict]], changes: Iterable[Change] = ()) -> None:
         """Half of a change could damage the library, so nothing travels beside a place that pins it."""
@@ -579,4 +596,4 @@ def _root(change: Change) -> Any:
 
 def _bytes_of(it: Any) -> int:
     is_array = is_a(it, *(getattr(sys.modules.get(home), name, memoryview) for home, name in (("numpy", "ndarray"), ("torch", "Tensor"))))
-    return len(it) if type(it) in (str, bytes, bytearray) else it.nbytes if is_array else 0
+    return sys.getsizeof(it) if type(it) in (str, bytes, bytearray, dict, list, set) else it.nbytes if is_array else 0

@@ -39,6 +39,8 @@ from nbos_kernel.wire.streams import Sink
 _WORTH = 0.002
 # Seconds for a mutable object, for a storage of a GPU with its tensors and their module, for a value of a heap, and for a byte of a stream.
 _PER_OBJECT, _PER_TWIN, _PER_VALUE, _PER_BYTE = 4e-6, 2e-4, 1e-7, 1e-9
+# With so many mutable objects, a seal takes a quarter to half of the time of a walk and a pickle.
+_AT_REST = 64
 # Descriptions may make new objects that need descriptions, without an end.
 _ROUNDS = 200
 _HASHED = frozenset({str, int, bool, type(None), CodeType, GetSetDescriptorType, MemberDescriptorType})
@@ -66,6 +68,12 @@ def is_worth(group: Group) -> bool:
 def is_worth_now(session: Session, group: Group) -> bool:
     """Beside threads a new seal takes two passes, and a pinned object is most likely at work there."""
     return is_worth(group) and not (session.chunks.copies and _own_pins(group))
+
+
+def is_worth_at_rest(session: Session, group: Group) -> bool:
+    """A seal makes each change dearer, so a smaller group gets one only after a look has found it unchanged."""
+    is_simple = len(group.names) == len(group.members) and not (group.pins or group.facts.identities or group.facts.cuts)
+    return scanner.IS_LOADED and is_simple and len(group.facts.tokens) >= _AT_REST and not (group.seals_in_vain or session.chunks.copies)
 
 
 def prepare(group: Group, memo: Any, before: Group | None) -> None:
@@ -115,6 +123,7 @@ def of(session: Session, group: Group, nans: frozenset[int], inside: Iterable[in
 
 def note_failure(group: Group) -> None:
     """The group has got no seal right after its pickle."""
+    group.seals_in_vain = True
     if _own_pins(group):
         group.travelling = None
 

@@ -28,17 +28,18 @@ from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.libraries import KNOWN, library_of
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.settings import collector, holders
-from nbos_kernel.settings.holders import ATTRIBUTE, CELL, CONTENT, CONTEXT, DATA, ITEM, RESULT, STATE, Path
+from nbos_kernel.settings.holders import ATTRIBUTE, CELL, CONTENT, CONTEXT, DATA, ITEM, LENGTH, RESULT, STATE, Path
 from nbos_kernel.settings.modules import is_made_here, is_own_module
 
-# A longer table is data. The objects in it are not observed, and beyond the second length the table itself is not.
-_LONG, _TOO_LONG = 2000, 50_000
+# A longer table is data. The objects in it are not observed, and beyond the second length only its length is.
+_LONG, TOO_LONG = 2000, 50_000
 # An object that a library has made after its import gets so many rows at most.
 _MOST_LATE = 300
 # Holders so far below a module, or below such an object, are still observed.
 _DEEPEST = 6
 _TABLES = frozenset({dict, list, set, collections.OrderedDict, collections.defaultdict})
 # An instance of these classes is no holder of options, but may get a row.
+_WITH_DATA = DATA, LENGTH
 _WEAK = weakref.WeakKeyDictionary
 _OTHERS = frozenset(map(id, (tuple, object, itertools.count, MethodWrapperType, functools.partial, map, GeneratorType, holders.CACHED, _WEAK)))
 
@@ -55,6 +56,8 @@ class Row:
     copy: dict[Any, Any]
     # The place that travels for this holder, if another process cannot find the holder itself.
     anchor: tuple[Row, Any] | None
+    # The class that the holder had at first.
+    cls: type
     # The older keys have another order now, which no change carries.
     is_reordered: bool = False
 
@@ -185,7 +188,7 @@ class Census:
         """The objects that `follow` has found in this place are let go."""
         block = self._late.pop(place, None)
         for row in () if block is None else (*block.rows, *block.polled):
-            (self._with_data if row.how == DATA else self.rows).pop(id(row.holder), None)
+            (self._with_data if row.how in _WITH_DATA else self.rows).pop(id(row.holder), None)
             for key in row.copy:
                 self.leave((id(row.holder), row.how, key))
 
@@ -224,10 +227,10 @@ class Census:
             if id(it) in known or id(it) in self._with_data or id(it) in apart or id(it) in self._foreign or len(rows) >= most:
                 continue
             for how, live in _parts(it):
-                row = Row(parent, key, it, how, live, _copy(it, how, live), anchor)
-                (self._with_data if how == DATA else known).setdefault(id(it), row)
+                row = Row(parent, key, it, how, live, _copy(it, how, live), anchor, type(it))
+                (self._with_data if how in _WITH_DATA else known).setdefault(id(it), row)
                 if live is not None:
-                    (block.polled if how in (CONTEXT, STATE, RESULT, DATA) else rows).append(row)
+                    (block.polled if how in (CONTEXT, STATE, RESULT, *_WITH_DATA) else rows).append(row)
                 if depth == _DEEPEST:
                     continue
                 if how == CONTENT:
@@ -282,7 +285,7 @@ def _parts(it: Any) -> list[tuple[str, Any]]:
     if cls is tuple:
         return [(CONTENT, None)] if gc.is_tracked(it) else []
     if cls is dict or cls is list:
-        return [(ITEM if cls is dict else CONTENT, it)] if len(it) <= _TOO_LONG else []
+        return [(ITEM if cls is dict else CONTENT, it)] if len(it) <= TOO_LONG else [(LENGTH, it)]
     if cls is object:
         return [(ATTRIBUTE, None)]  # a marker, which needs only a path
     if cls is FunctionType:
@@ -303,7 +306,7 @@ def _parts(it: Any) -> list[tuple[str, Any]]:
     if issubclass(cls, type):
         return [(ATTRIBUTE, gc.get_referents(type.__getattribute__(it, "__dict__"))[0])] if library_of(it) else []
     base = holders.container_of(cls)
-    found = [(ITEM if base is dict else CONTENT, it)] if base and base.__len__(it) <= _TOO_LONG else []
+    found = [(LENGTH if base.__len__(it) > TOO_LONG else ITEM if base is dict else CONTENT, it)] if base else []
     if issubclass(cls, random.Random):
         found.append((STATE, it))
     if type(own := holders.attributes(it)) is dict:
@@ -321,7 +324,7 @@ def _copy(holder: Any, how: str, live: Any) -> dict[Any, Any]:
     if type(holder) is _WEAK:
         # The table's own references have a callback, which could not travel.
         return {weakref.ref(key): value for it, value in list(live.items()) if (key := it()) is not None}
-    if type(live) is dict:
+    if type(live) is dict and how != LENGTH:
         return live.copy()
     if how == ATTRIBUTE and type(live) is tuple:
         return dict(live[1])

@@ -23,8 +23,9 @@ from nbos_kernel.settings.holders import ATTRIBUTE, CONTENT, ITEM, RESULT
 
 # So many places of each holder are judged.
 _MOST_PLACES = 50
+VARIADIC = inspect.CO_VARARGS | inspect.CO_VARKEYWORDS
 # Only the containers that can change have these methods.
-_EDITS = {it for cls in (list, set, dict, collections.deque) for it in dir(cls)}.difference(*map(dir, (tuple, frozenset, MappingProxyType)))
+EDITS = {it for cls in (list, set, dict, collections.deque) for it in dir(cls)}.difference(*map(dir, (tuple, frozenset, MappingProxyType)))
 
 
 def changes(made: Change, rows: list[Row], cell: Evidence, is_old: Callable[[Any], bool]) -> Iterator[tuple[Change, Verdict]]:
@@ -61,10 +62,10 @@ def is_effect(change: Change, cell: Evidence) -> bool:
         return False
     row, key = change.row.anchor
     name, code = (row.key, None) if row.how == RESULT else (key, verdicts.writers_of(row.change(key)))
-    return any(map(_is_for_effect, _called(change.path[0], {name, *(code.fillers if code else ())}, cell)))
+    return any(map(is_for_effect, called(change.path[0], {name, *(code.fillers if code else ())}, cell)))
 
 
-def _called(home: str, names: set[Any], cell: Evidence) -> list[CodeType]:
+def called(home: str, names: set[Any], cell: Evidence) -> list[CodeType]:
     """The functions of a module that the cell names, and that use one of these names."""
     return [it for it in writers.codes_of(home) if it.co_name in cell.names and it.co_name not in names and names.intersection(it.co_names)]
 
@@ -77,14 +78,14 @@ def _is_edited(row: Row, parent: Row, cell: Evidence) -> bool:
     makers = writers.of((home,), name, is_table=False).fillers if parent.parent is None else set()
     names = {name, name.lstrip("_"), *makers}
     codes = [it for it in cell.codes if not names.isdisjoint(it.co_names)]
-    return any(not names.isdisjoint(_edited_by(it)) for it in (*codes, *filter(_is_for_effect, _called(home, names, cell))))
+    return any(not names.isdisjoint(_edited_by(it)) for it in (*codes, *filter(is_for_effect, called(home, names, cell))))
 
 
-def _is_for_effect(code: CodeType) -> bool:
+def is_for_effect(code: CodeType) -> bool:
     """Whether the function takes arguments, and returns nothing but one of them, as a decorator does."""
     steps, arguments = statements.steps_of(code), (None, *code.co_varnames[: code.co_argcount])
     results = [it for it, after in zip(steps, steps[1:]) if after.opname == "RETURN_VALUE"]
-    takes = code.co_argcount or code.co_flags & (inspect.CO_VARARGS | inspect.CO_VARKEYWORDS)
+    takes = code.co_argcount or code.co_flags & VARIADIC
     return bool(takes) and all(it.opname.startswith(("LOAD_FAST", "LOAD_CONST")) and it.argval in arguments for it in results)
 
 
@@ -100,4 +101,4 @@ def _edited_by(code: CodeType) -> set[str]:
 def _edits(steps: statements.Steps) -> bool:
     is_method = steps[0].opname in ("LOAD_ATTR", "LOAD_METHOD")
     after_key = next(it for it in steps[1:] if it.opname != "LOAD_ATTR")
-    return steps[0].argval in _EDITS if is_method else after_key.opname in ("STORE_SUBSCR", "DELETE_SUBSCR")
+    return steps[0].argval in EDITS if is_method else after_key.opname in ("STORE_SUBSCR", "DELETE_SUBSCR")

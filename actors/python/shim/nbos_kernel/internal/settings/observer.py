@@ -22,6 +22,7 @@ from nbos_kernel.internal.settings.calls import Calls
 from nbos_kernel.internal.settings.census import Census, Change
 from nbos_kernel.internal.settings.glance import Glance
 from nbos_kernel.internal.settings.held_code import Held, HeldCode
+from nbos_kernel.internal.settings.late_tables import LateTables
 from nbos_kernel.internal.settings.own_code import OwnCode, Piece, copy_of
 from nbos_kernel.internal.settings.referred import Referred
 from nbos_kernel.internal.settings.verdicts import Evidence
@@ -39,7 +40,7 @@ class Observer:
     def __init__(self, namespace: dict[str, Any], apart: Callable[[], Container[int]]) -> None:
         self._namespace = namespace
         self.census, self.aliases, self._apart = Census(apart), Aliases(), apart
-        self.referred = Referred(self.census)
+        self.referred, self.late_tables = Referred(self.census), LateTables()
         # The libraries that code of the notebook has named in this process, and those of the cell.
         self.used: set[str] = set()
         self._named: set[str] = set()
@@ -227,7 +228,8 @@ class Observer:
     def settle(self, check: Callable[[], None] = lambda: None) -> None:
         """Takes the effects of imports and loads as given."""
         if self._has_imported or self._has_loaded:
-            for change in self.census.changes():
+            self.late_tables.note(changes := self.census.changes(), is_new=False)
+            for change in changes:
                 self.census.follow(change, is_imported=not self._has_loaded)
             self._has_imported = self._has_loaded = False
         self.census.extend(check)

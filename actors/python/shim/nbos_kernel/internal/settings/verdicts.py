@@ -168,6 +168,13 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     return Verdict.LIKELY if is_small or not is_new or code.setters and not is_table or how == CONTEXT else Verdict.ALONG
 
 
+def has_grown_by_cell(change: Change, cell: Evidence, *, has_company: bool) -> bool:
+    """Whether a very long table is no cache. It `has_company` if another change of its library travels, of which it may be a part."""
+    name, code = _writers(change, list(_upwards(change.row)))
+    is_asked_for = not cell.names.isdisjoint(code.setters) or (not code.fillers and (has_company or name in cell.names))
+    return is_asked_for and not is_named_as_own(name)
+
+
 def is_new_global(holder: Any, before: Any) -> bool:
     """Whether another process would find nothing under this attribute of a module."""
     return before is MISSING and type(holder) is ModuleType and not _fills_itself(holder)

@@ -1,0 +1,88 @@
+"""Tables that a library loads at its first use, such as a dictionary of words.
+
+Another process loads them by itself, and would overwrite a single entry that has come from a cell. So once a cell edits such a table,
+everything that the library has set together with it travels, also the flag that says that it is loaded.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
+from types import CodeType, ModuleType
+from typing import Any
+
+from nbos_kernel.internal.settings import first_use, verdicts, writers
+from nbos_kernel.internal.settings.census import TOO_LONG, Change, Row
+from nbos_kernel.internal.settings.verdicts import Evidence, Verdict
+from nbos_kernel.objects.classify import is_a
+from nbos_kernel.objects.libraries import library_of
+from nbos_kernel.settings import holders
+
+# A table with fewer entries is no data.
+_LEAST = 100
+
+
+@dataclass
+class Load:
+    row: Row
+    # The earlier values of the attributes that were set together.
+    before: dict[Any, Any] = field(default_factory=dict)
+    # The census has no copy from before the running cell.
+    is_new: bool = True
+
+    def changes(self) -> list[Change]:
+        return [first_use.anchored(self.row.change(key, before)) for key, before in self.before.items()]
+
+
+class LateTables:
+    def __init__(self) -> None:
+        self._loads: dict[Row, Load] = {}
+
+    def note(self, changes: list[Change], *, is_new: bool) -> None:
+        sets = [(it.row, it) for it in changes if it.row is not None and it.how == holders.ATTRIBUTE and type(it.key) is str]
+        rows = {row for row, it in sets if _length(it.before) < _LEAST <= _length(it.now) and not verdicts.is_named_as_own(it.key)}
+        for row, it in sets if rows else ():
+            # The other globals of a module have nothing to do with its table.
+            if row in rows and (not is_a(row.holder, ModuleType, type) or type(it.now) is bool or _length(it.now)):
+                self._loads.setdefault(row, Load(row, is_new=is_new)).before.setdefault(it.key, it.before)
+
+    def edited(self, judged: Iterable[tuple[Change, Verdict]], changes: list[Change], cell: Evidence) -> Iterator[Load]:
+        """The loads that this cell has edited. They are forgotten, because their places travel from now on."""
+        if not self._loads:
+            return
+        inside = {it.row.anchor for it in changes if it.row is not None and it.row.anchor is not None and it.row.anchor[0] in self._loads}
+        meant = {(it.row, it.key) for it, verdict in judged if verdict is Verdict.MEANT and it.row in self._loads}
+        for row, load in list(self._loads.items()):
+            places = inside.intersection((row, key) for key in load.before)
+            is_unseen = load.is_new or any(_length(row.copy.get(key)) > TOO_LONG for key in load.before)
+            load.is_new = False
+            if not row.is_attached():
+                del self._loads[row]
+            elif places & meant or ((places or is_unseen) and _is_called_for_effect(load, cell)):
+                yield self._loads.pop(row)
+
+
+def _length(it: Any) -> int:
+    return 0 if (base := holders.container_of(type(it))) is None else int(base.__len__(it))
+
+
+def _is_called_for_effect(load: Load, cell: Evidence) -> bool:
+    """Whether the cell names a function without a result that can lead to the tables. Some names are more likely those of a list's."""
+    holder, path = load.row.holder, load.row.path()
+    names = cell.names if any(key in cell.names for _, key in path[1] if type(key) is str) else cell.names - first_use.EDITS
+    if is_a(holder, ModuleType):
+        fillers = (writers.of((path[0],), key, is_table=False).fillers for key in load.before)
+        codes = [it for it in first_use.called(path[0], {*load.before, *itertools.chain(*fillers)}, cell) if it.co_name in names]
+        return any(map(first_use.is_for_effect, codes))
+    classes = [it for it in (holder if is_a(holder, type) else type(holder)).__mro__ if library_of(it)]
+    return any(it.co_argcount > 1 or it.co_flags & first_use.VARIADIC for it in _methods(classes, names) if first_use.is_for_effect(it))
+
+
+def _methods(classes: list[type], names: set[str]) -> Iterator[CodeType]:
+    """A decorator may have the method only in its closure."""
+    for cls in classes:
+        for name in names.intersection(vars(cls)):
+            found = holders.functions_of(vars(cls)[name])[-1:]
+            for it in (*found, *(holders.get(it, holders.CELL, at) for it in found for at in range(len(it.__closure__ or ())))):
+                yield from (function.__code__ for function in holders.functions_of(it) if function.__code__.co_name == name)

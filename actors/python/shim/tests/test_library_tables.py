@@ -1,0 +1,92 @@
+"""Large tables of a library, which it may load at its first use."""
+
+import pytest
+from beside import CRASH, MOVE, check_beside_plain, with_library
+from moving import moving
+
+WORDS = """
+import threading
+def loading(method):
+    def call(self, *args):
+        self.load()
+        return method(self, *args)
+    return call
+class Words:
+    def __init__(self): self.is_ready, self.lock, self.counts = False, threading.Lock(), {}
+    def load(self):
+        if not self.is_ready:
+            self.counts, self.order = {f"w{it}": 1 for it in range(SIZE)}, []
+            self.is_ready = True
+    @loading
+    def teach(self, word):
+        self.counts[word.lower()] = 7
+        self.order.append(len(word))
+    def read(self, text):
+        for word in text.split(): self.teach(word)
+    @loading
+    def count(self, word): return self.counts.get(word), len(self.counts), self.order
+_words = Words()
+teach, read, count = _words.teach, _words.read, _words.count
+"""
+
+
+@pytest.mark.parametrize(
+    ("size", "start", "edit"),
+    [
+        (60_000, "pass", "lib.teach('New')"),
+        (300, "lib.count('a')", "lib.read('New w1')"),
+        pytest.param(300, "pass", "lib.read('New w1')", marks=pytest.mark.heavy),
+        pytest.param(60_000, "lib.count('a')", "lib.teach('W1')", marks=pytest.mark.heavy),
+    ],
+)
+def test_an_edit_is_not_overwritten_when_the_next_process_would_load_the_table(tmp_path, size, start, edit):
+    importing, asking = with_library(tmp_path, WORDS.replace("SIZE", str(size))), "lib.count('new'), lib.count('w1')"
+    check_beside_plain([importing, start, edit, CRASH, asking, "lib.teach('W2')", MOVE, "lib.count('w2')"])
+
+
+def test_a_table_that_cells_only_read_is_not_sent(tmp_path):
+    with moving() as session:
+        session.run(with_library(tmp_path, WORDS.replace("SIZE", "60000")), "lib.count('a')", "seen = []; seen.append(lib.count('b')[0])")
+        session.move()
+        assert session.run("lib._words.is_ready, len(lib._words.counts)") == "(False, 0)"
+
+
+LONG = """
+PHRASES, _starts, _known = {}, set(range(60_000)), dict.fromkeys(range(60_000))
+def add_phrase(text):
+    PHRASES[text] = 1
+    _index(text)
+def _index(text): _starts.add(text[:1])
+def look_up(key):
+    if key not in _known: _known[key] = key * 2
+    return _known[key]
+"""
+
+
+def test_a_library_is_pinned_if_a_change_reaches_into_a_table_that_is_too_long(tmp_path):
+    with moving() as session:
+        session.run(with_library(tmp_path, LONG), "lib.look_up('a')")
+        assert session.pinned() == []
+        session.run("lib.add_phrase('ab')")
+        assert session.pinned() == ["lib.*"]
+        assert "lib._starts is too large" in session.notices[0]
+
+
+def test_a_library_is_pinned_if_the_edited_object_has_changed_its_class_to_load(tmp_path):
+    source = """
+class Units:
+    def __init__(self): self.table = dict.fromkeys(range(200))
+    def define(self, text): self.table[text.strip()] = 1
+class Lazy:
+    def __getattr__(self, name):
+        self.__class__ = Units
+        self.__init__()
+        return getattr(self, name)
+_units = Lazy()
+def units(): return _units
+"""
+    with moving() as session:
+        session.run(with_library(tmp_path, source), "len(lib.units().table)")
+        assert session.pinned() == []
+        session.run("lib.units().define('mile ')")
+        assert session.pinned() == ["lib.*"]
