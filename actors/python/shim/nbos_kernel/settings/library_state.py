@@ -267,6 +267,8 @@ class LibraryState(Setting):
                 verdict = Verdict.MEANT
             if verdict is Verdict.LIKELY and first_use.is_effect(change, cell):
                 verdict = Verdict.GIVEN
+            if verdict in (Verdict.ALONG, Verdict.LIKELY) and self._observer.late_tables.is_loaded_again(change):
+                verdict = Verdict.OWN
             idle[_root(change)] += verdict <= Verdict.ALONG and bool(change.path[1])
             if change.library not in self._observer.used and verdict >= Verdict.LIKELY:
                 verdict = Verdict(verdict - 1) if verdict is not Verdict.GIVEN else verdict
@@ -357,7 +359,12 @@ class LibraryState(Setting):
     def _is_new_key(self, change: Change) -> bool:
         """Whether the key can travel with its entry, as a weight does in a table of names. A copy of one of the library's would not do."""
         is_new = change.how == ITEM and change.before is MISSING and change.now is not MISSING and not Context.has_older_nodes
-        return is_new and len(change.row.copy if change.row else change.holder) <= _MOST_KEYS and type(change.key) is not tuple and not self._is_old(change.key)
+        return (
+            is_new
+            and len(change.row.copy if change.row else change.holder) <= _MOST_KEYS
+            and type(change.key) is not tuple
+            and not self._is_old(change.key)
+        )
 
     def _why_it_stays(self, change: Change, verdict: Verdict, *, has_key: bool) -> str | None:
         if not has_key and change.now is not MISSING:

@@ -32,7 +32,7 @@ from nbos_kernel.settings.holders import ATTRIBUTE, CELL, CONTENT, CONTEXT, DATA
 from nbos_kernel.settings.modules import is_made_here, is_own_module
 
 # A longer table is data. The objects in it are not observed, and beyond the second length only its length is.
-_LONG, TOO_LONG = 2000, 50_000
+_LONG, _TOO_LONG = 2000, 50_000
 # An object that a library has made after its import gets so many rows at most.
 _MOST_LATE = 300
 # Holders so far below a module, or below such an object, are still observed.
@@ -41,7 +41,9 @@ _TABLES = frozenset({dict, list, set, collections.OrderedDict, collections.defau
 # An instance of these classes is no holder of options, but may get a row.
 _WITH_DATA = DATA, LENGTH
 _WEAK = weakref.WeakKeyDictionary
-_OTHERS = frozenset(map(id, (tuple, object, itertools.count, MethodWrapperType, functools.partial, map, GeneratorType, holders.CACHED, _WEAK)))
+_OTHERS = frozenset(
+    map(id, (tuple, object, itertools.count, MethodWrapperType, functools.partial, map, GeneratorType, holders.CACHED, _WEAK))
+)
 
 
 @dataclass(slots=True, eq=False)
@@ -285,7 +287,7 @@ def _parts(it: Any) -> list[tuple[str, Any]]:
     if cls is tuple:
         return [(CONTENT, None)] if gc.is_tracked(it) else []
     if cls is dict or cls is list:
-        return [(ITEM if cls is dict else CONTENT, it)] if len(it) <= TOO_LONG else [(LENGTH, it)]
+        return [(ITEM if cls is dict else CONTENT, it)] if len(it) <= _TOO_LONG else [(LENGTH, it)]
     if cls is object:
         return [(ATTRIBUTE, None)]  # a marker, which needs only a path
     if cls is FunctionType:
@@ -306,7 +308,7 @@ def _parts(it: Any) -> list[tuple[str, Any]]:
     if issubclass(cls, type):
         return [(ATTRIBUTE, gc.get_referents(type.__getattribute__(it, "__dict__"))[0])] if library_of(it) else []
     base = holders.container_of(cls)
-    found = [(LENGTH if base.__len__(it) > TOO_LONG else ITEM if base is dict else CONTENT, it)] if base else []
+    found = [(LENGTH if base.__len__(it) > _TOO_LONG else ITEM if base is dict else CONTENT, it)] if base else []
     if issubclass(cls, random.Random):
         found.append((STATE, it))
     if type(own := holders.attributes(it)) is dict:

@@ -93,8 +93,10 @@ _FRAME = Access(lambda it: it.size <= _MOST_ITEMS, pickle.dumps, lambda it, data
 _OF_PYTHON = {
     **dict.fromkeys(map(id, (bytearray, array.array)), _BYTES),
     **dict.fromkeys(map(id, (io.StringIO, io.BytesIO)), _STREAM),
-    **dict.fromkeys((id(type(iter(it))) for it in ([], (), "", "ä", range(0))), _ITERATOR),
+    **dict.fromkeys(map(id, map(type, (iter([]), iter(()), iter(""), iter("ä"), iter(range(0))))), _ITERATOR),
     id(itertools.cycle): Access(lambda it: len(_seen_by(it)) <= _MOST_ITEMS, _position_in, _advance),
 }
-_ARRAY = Access(lambda it: it.nbytes <= _MOST_BYTES and it.flags.writeable and not it.dtype.hasobject, lambda it: it.tobytes(), _write_array)
+_ARRAY = Access(
+    lambda it: it.nbytes <= _MOST_BYTES and it.flags.writeable and not it.dtype.hasobject, lambda it: it.tobytes(), _write_array
+)
 _OF_LIBRARIES = {"ndarray": ("numpy", _ARRAY), "DataFrame": ("pandas", _FRAME), "Series": ("pandas", _FRAME)}

@@ -6,14 +6,15 @@ everything that the library has set together with it travels, also the flag that
 
 from __future__ import annotations
 
+import gc
 import itertools
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass, field
-from types import CodeType, ModuleType
+from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 from nbos_kernel.internal.settings import first_use, verdicts, writers
-from nbos_kernel.internal.settings.census import TOO_LONG, Change, Row
+from nbos_kernel.internal.settings.census import Change, Row
 from nbos_kernel.internal.settings.verdicts import Evidence, Verdict
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.libraries import library_of
@@ -36,7 +37,10 @@ class Load:
 
 
 class LateTables:
-    def __init__(self) -> None:
+    """`observed` has the identities of the holders that the census compares."""
+
+    def __init__(self, observed: Container[int]) -> None:
+        self._observed = observed
         self._loads: dict[Row, Load] = {}
 
     def note(self, changes: list[Change], *, is_new: bool) -> None:
@@ -47,6 +51,12 @@ class LateTables:
             if row in rows and (not is_a(row.holder, ModuleType, type) or type(it.now) is bool or _length(it.now)):
                 self._loads.setdefault(row, Load(row, is_new=is_new)).before.setdefault(it.key, it.before)
 
+    def is_loaded_again(self, change: Change) -> bool:
+        """Whether another process would overwrite this place, because a flag or the holder's class tells it that nothing is loaded."""
+        if change.row is None or (load := self._loads.get(change.row)) is None or change.key not in load.before:
+            return False
+        return type(change.holder) is not load.row.cls or any(it is False for it in load.before.values())
+
     def edited(self, judged: Iterable[tuple[Change, Verdict]], changes: list[Change], cell: Evidence) -> Iterator[Load]:
         """The loads that this cell has edited. They are forgotten, because their places travel from now on."""
         if not self._loads:
@@ -55,7 +65,7 @@ class LateTables:
         meant = {(it.row, it.key) for it, verdict in judged if verdict is Verdict.MEANT and it.row in self._loads}
         for row, load in list(self._loads.items()):
             places = inside.intersection((row, key) for key in load.before)
-            is_unseen = load.is_new or any(_length(row.copy.get(key)) > TOO_LONG for key in load.before)
+            is_unseen = load.is_new or any(_length(it) >= _LEAST and id(it) not in self._observed for it in map(row.copy.get, load.before))
             load.is_new = False
             if not row.is_attached():
                 del self._loads[row]
@@ -84,5 +94,5 @@ def _methods(classes: list[type], names: set[str]) -> Iterator[CodeType]:
     for cls in classes:
         for name in names.intersection(vars(cls)):
             found = holders.functions_of(vars(cls)[name])[-1:]
-            for it in (*found, *(holders.get(it, holders.CELL, at) for it in found for at in range(len(it.__closure__ or ())))):
-                yield from (function.__code__ for function in holders.functions_of(it) if function.__code__.co_name == name)
+            found += [it for outer in found for it in gc.get_referents(*outer.__closure__ or ()) if type(it) is FunctionType]
+            yield from (it.__code__ for it in found if it.__code__.co_name == name)

@@ -40,7 +40,7 @@ class Observer:
     def __init__(self, namespace: dict[str, Any], apart: Callable[[], Container[int]]) -> None:
         self._namespace = namespace
         self.census, self.aliases, self._apart = Census(apart), Aliases(), apart
-        self.referred, self.late_tables = Referred(self.census), LateTables()
+        self.referred, self.late_tables = Referred(self.census), LateTables(self.census.rows)
         # The libraries that code of the notebook has named in this process, and those of the cell.
         self.used: set[str] = set()
         self._named: set[str] = set()
