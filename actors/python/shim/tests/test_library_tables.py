@@ -90,3 +90,32 @@ def units(): return _units
         assert session.pinned() == []
         session.run("lib.units().define('mile ')")
         assert session.pinned() == ["lib.*"]
+
+
+def test_a_flag_stays_behind_that_is_cleared_when_compiled_code_has_built_its_index(tmp_path):
+    source = """
+import xxhash
+class Search:
+    def __init__(self): self.index, self.is_dirty = xxhash.xxh32(), True
+    def build(self):
+        if self.is_dirty: self.index.update(b"words")
+        self.is_dirty = False
+_search = Search()
+def find(): _search.build(); return _search.index.hexdigest()
+"""
+    check_beside_plain([with_library(tmp_path, source), "lib.find()", MOVE, "lib.find()"])
+
+
+def test_an_object_puts_itself_into_a_long_table_of_another_module(tmp_path):
+    importing = with_library(tmp_path, "")
+    (package := tmp_path / "site-packages/units").mkdir()
+    (package / "__init__.py").write_text("from units.unit import Unit")
+    (package / "tables.py").write_text("class System: factors = {}")
+    (package / "unit.py").write_text("""
+from units import tables
+class Unit:
+    def scale(self, factor): tables.System.factors[self] = factor
+    def factor(self): return tables.System.factors.get(self)
+for _ in range(200): Unit().scale(1)
+""")
+    check_beside_plain([importing, "import units", "mile = units.Unit(); mile.scale(1609)", CRASH, "mile.factor()"])

@@ -324,7 +324,9 @@ class LibraryState(Setting):
         taken, spoiled = set(), set()
         needed = {it.place for it in meant}
         needed |= {it.place for it, verdict in wanted if verdict is Verdict.GIVEN and not _has_key(it) and _root(it) in map(_root, meant)}
-        has_key = {it.place: _has_key(it) or (it.place in needed and self._is_new_key(it)) for it, _ in wanted}
+        keyed = {it.place for it, _ in wanted if not _has_key(it)} | {(id(it.holder), it.how, it.key) for it in self._places.values()}
+        keys = collections.Counter(holder for holder, _, key in keyed if not holders.is_key(key))
+        has_key = {it.place: _has_key(it) or (it.place in needed and self._is_new_key(it, keys)) for it, _ in wanted}
         for change, verdict in sorted(wanted, key=lambda it: -it[1]):
             why = self._why_it_stays(change, verdict, has_key=has_key[change.place] or self._place_of(change) is not None)
             if why is None:
@@ -356,15 +358,10 @@ class LibraryState(Setting):
             elif change.how not in (ITEM, CONTENT):
                 self._census.follow(change)
 
-    def _is_new_key(self, change: Change) -> bool:
+    def _is_new_key(self, change: Change, keys: collections.Counter[int]) -> bool:
         """Whether the key can travel with its entry, as a weight does in a table of names. A copy of one of the library's would not do."""
         is_new = change.how == ITEM and change.before is MISSING and change.now is not MISSING and not Context.has_older_nodes
-        return (
-            is_new
-            and len(change.row.copy if change.row else change.holder) <= _MOST_KEYS
-            and type(change.key) is not tuple
-            and not self._is_old(change.key)
-        )
+        return is_new and keys[id(change.holder)] <= _MOST_KEYS and type(change.key) is not tuple and not self._is_old(change.key)
 
     def _why_it_stays(self, change: Change, verdict: Verdict, *, has_key: bool) -> str | None:
         if not has_key and change.now is not MISSING:

@@ -129,7 +129,8 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     if code.fillers and not is_called and not (is_literal and type(now) is not int):
         if not cell.names.isdisjoint(code.starters):
             return Verdict.ALONG if type(now) in (bool, int) and is_new else Verdict.MEANT
-        is_count = type(now) in (int, float) and not code.takers
+        # A flag that is cleared on demand says that some work is done, as one that is set does.
+        is_count = (type(now) in (int, float) or before is True and now is False) and not code.takers
         if is_count or is_new and not (code.takers and (is_literal or id(now) in cell.objects)):
             return Verdict.ALONG if how == ITEM and cell.has(key) and not cell.names.isdisjoint(code.fillers) else Verdict.OWN
     added = tuple(_added(before, now)) if how == CONTENT else now
@@ -310,6 +311,8 @@ def _writers(change: Change, rows: list[Row]) -> tuple[str, writers.Writers]:
         name, homes = owner.__code__.co_freevars[key], [owner.__globals__.get("__name__")]
     else:
         classes = (*(owner.__mro__ if is_a(owner, type) else ()), *type(owner).__mro__)
+        # An object may put itself into a table of another module.
+        classes += type(change.key).__mro__ if change.how == ITEM and library_of(change.key) == change.library else ()
         name, homes = str(key), [it.__module__ for it in classes if library_of(it)]
     return name, writers.of(tuple(dict.fromkeys([change.path[0], *homes])), name, is_table=row is not rows[0])
 
