@@ -222,3 +222,8 @@ def test_a_class_is_pinned_if_one_of_its_helpers_does_not_load(tmp_path):
         session.run(with_library(tmp_path, HELPERS.replace("HELPER_NAME", "f'Helper{len(globals())}'")), DERIVING, "other = lib.Strategy()")
         session.hand_over()
         assert session.pinned() == ["Mine"]
+
+
+def test_an_object_travels_whose_class_names_its_module_by_a_derived_text(tmp_path):
+    source = "class Name(str): pass\nclass Function: pass\nFunction.__module__ = Name(__name__)"
+    check_beside_plain([with_library(tmp_path, source), "it = lib.Function()", CRASH, "type(it) is lib.Function"])

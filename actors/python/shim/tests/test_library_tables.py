@@ -119,3 +119,28 @@ class Unit:
 for _ in range(200): Unit().scale(1)
 """)
     check_beside_plain([importing, "import units", "mile = units.Unit(); mile.scale(1609)", CRASH, "mile.factor()"])
+
+
+def test_a_library_is_pinned_if_a_call_fills_a_table_beyond_what_is_compared(tmp_path):
+    source = """
+class Model:
+    def __init__(self): self.counts = {}
+    def load(self): self.counts.update(dict.fromkeys(range(60_000)))
+_model = Model()
+COUNTS, load = _model.counts, _model.load
+"""
+    with moving() as session:
+        session.run(with_library(tmp_path, source), "lib.load()")
+        assert session.pinned() == ["lib.*"]
+
+
+def test_a_cache_travels_with_the_switch_that_has_made_it(tmp_path):
+    source = """
+class Parser:
+    cache = None
+    def plain(text): return len(text)
+    def remembering(text): return Parser.cache.setdefault(text, len(text))
+    parse = plain
+def speed_up(): Parser.cache, Parser.parse = {}, Parser.remembering
+"""
+    check_beside_plain([with_library(tmp_path, source), "lib.speed_up()", MOVE, "lib.Parser.parse('a')", CRASH, "lib.Parser.parse('b')"])

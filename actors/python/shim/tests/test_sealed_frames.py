@@ -53,3 +53,12 @@ def test_each_change_reaches_the_standby_with_its_cell():
             session.run(change)
             assert session.manifest.follow(session.there) == []
             assert session.there.execute(asking).text.strip() == session.run(asking) != before, change
+
+
+def test_a_small_group_gets_a_seal_once_it_rests_and_loses_it_with_a_change():
+    with moving() as session:
+        session.run("import argparse", "x = [argparse.Namespace(sizes=[it]) for it in range(50)]", "len(x)")
+        assert session.run(f"{SEAL} is not None") == "True"
+        session.run("x[7].sizes[0] = 'changed'")
+        session.crash()
+        assert session.run("x[7]") == "Namespace(sizes=['changed'])"

@@ -73,8 +73,6 @@ class Look:
         # Verified with other content than the manifest has; they may be grouped anew after that.
         self._dirty: set[str] = set()
         self._pickled: list[Group] = []
-        # The keys of the groups that were pickled only to find them unchanged.
-        self._at_rest: set[str] = set()
         # The seals that groups had when this look began.
         self._seals: dict[str, int | None] = {}
         self._may_scan = session.may_scan and scanner.IS_LOADED
@@ -228,10 +226,6 @@ class Look:
             group.received = None  # others have this content now
             self._dirty.add(group.key)
             self._changed.append((group, _rank(values), packed))
-        elif group.key in self._seals:
-            group.seals_in_vain = True
-        else:
-            self._at_rest.add(group.key)
         flat.note(group, values, payload)
         self._pickled.append(group)
         took = time.perf_counter() - start
@@ -261,12 +255,13 @@ class Look:
         if self._give_way and any(it.core for it in self._old.values()):
             # A group with an appendix has just given up a good seal. Without a new one, the cell that waits might have to walk it.
             session.codec.check, session.chunks.check = None, lambda: None
+        changed = {it[0].key for it in self._changed}
         for group in self._pickled:
             if session.groups.by_key.get(group.key) is not group or group.flat is not None:
                 continue
             with session.costs.of(group.members):
                 are_sealed = group.routes is None or islands.seal(session, group, self._named_nans(), is_idle=self._give_way)
-                is_at_rest = group.key in self._at_rest and seals.is_worth_at_rest(session, group)
+                is_at_rest = group.key not in changed and seals.suits_at_rest(session, group, had_seal=group.key in self._seals)
                 if are_sealed and (is_at_rest or seals.is_worth_now(session, group) or seals.is_of_module(group)):
                     if (now := self._seal_of(group)) is None:
                         seals.note_failure(group)

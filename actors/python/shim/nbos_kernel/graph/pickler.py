@@ -365,6 +365,8 @@ class StatePickler(cloudpickle_package.Pickler):
         if found is not None:
             return found
         if cls.__module__ in ("builtins", "types") or cloudpickle.should_pickle_by_reference(cls):
+            if type(cls.__module__) is not str and is_a(cls.__module__, str):  # pickle writes a derived text, but refuses to read it
+                return rebuild.singleton, (str.__str__(cls.__module__), cls.__qualname__)
             return super().reducer_override(cls)
         return self.pin(cls, "its module does not show it under its name")
 

@@ -169,7 +169,7 @@ class LibraryState(Setting):
         judged: dict[str, dict[Any, tuple[Change, Verdict]]] = collections.defaultdict(dict)
         observer.late_tables.note(changes, is_new=True)
         found = [*self._judge(changes), *self._bound(scope.names)]
-        for change, verdict in (*found, *self._of_large_tables(found, changes)):
+        for change, verdict in (*found, *observer.late_tables.judge(found, changes, observer.evidence, self.stay)):
             if verdict > judged[change.library].get(change.place, (change, Verdict.CACHE))[1]:
                 judged[change.library][change.place] = change, verdict
         for library in judged.keys() | (self._kept.keys() & {it.library for it in changes}):
@@ -289,21 +289,6 @@ class LibraryState(Setting):
                 if verdict <= Verdict.ALONG and is_asked_for:
                     changes += census.since_result(rows := census.follow(change))
                     yield from first_use.changes(change, rows, cell, self._is_old)
-
-    def _of_large_tables(self, found: list[tuple[Change, Verdict]], changes: list[Change]) -> Iterator[tuple[Change, Verdict]]:
-        """The census sees too little of a large table to send single entries."""
-        cell, whole = self._observer.evidence, set[str]()
-        for load in self._observer.late_tables.edited(found, changes, cell):
-            if type(load.row.holder) is load.row.cls:
-                yield from ((it, Verdict.MEANT) for it in load.changes())
-            else:
-                self.stay(load.changes()[0].library, f"{holders.text_of(load.row.path())} has got another class")
-            whole.add(load.row.path()[0])
-        for it in changes:
-            if it.how == holders.LENGTH and it.path[0] not in whole:
-                has_company = any(verdict >= Verdict.GIVEN and other.library == it.library for other, verdict in found)
-                if verdicts.has_grown_by_cell(it, cell, has_company=has_company):
-                    self.stay(it.library, f"{holders.text_of(it.path)} is too large to find its changes")
 
     def _take(self, library: str, judged: dict[Any, tuple[Change, Verdict]], changes: Iterable[Change] = ()) -> None:
         """Half of a change could damage the library, so nothing travels beside a place that pins it."""

@@ -70,8 +70,9 @@ def is_worth_now(session: Session, group: Group) -> bool:
     return is_worth(group) and not (session.chunks.copies and _own_pins(group))
 
 
-def is_worth_at_rest(session: Session, group: Group) -> bool:
-    """A seal makes each change dearer, so a smaller group gets one only after a look has found it unchanged."""
+def suits_at_rest(session: Session, group: Group, *, had_seal: bool) -> bool:
+    """A pickle has found the group unchanged. A seal makes each change dearer, so a smaller group gets one only then."""
+    group.seals_in_vain |= had_seal and not session.chunks.distrusts
     is_simple = len(group.names) == len(group.members) and not (group.pins or group.facts.identities or group.facts.cuts)
     return scanner.IS_LOADED and is_simple and len(group.facts.tokens) >= _AT_REST and not (group.seals_in_vain or session.chunks.copies)
 

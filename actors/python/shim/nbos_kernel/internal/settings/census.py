@@ -190,7 +190,8 @@ class Census:
         """The objects that `follow` has found in this place are let go."""
         block = self._late.pop(place, None)
         for row in () if block is None else (*block.rows, *block.polled):
-            (self._with_data if row.how in _WITH_DATA else self.rows).pop(id(row.holder), None)
+            self.rows.pop(id(row.holder), None)
+            self._with_data.pop(id(row.holder), None)
             for key in row.copy:
                 self.leave((id(row.holder), row.how, key))
 
@@ -341,6 +342,8 @@ def _differences(row: Row) -> Iterator[Change]:
     with suppress(Exception):
         if row.how == ATTRIBUTE and type(row.live) is tuple:
             row.live = row.holder, holders.attributes(row.holder)
+        if row.how == ITEM and row.live is row.holder and dict.__len__(row.live) > _TOO_LONG:
+            row.how, row.copy = LENGTH, {None: len(row.copy)}
         if row.live is not None:
             before, now, path = row.copy, _copy(row.holder, row.how, row.live), row.path()
             row.copy = now

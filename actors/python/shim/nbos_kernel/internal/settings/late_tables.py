@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import gc
 import itertools
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import dataclass, field
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
@@ -57,7 +57,23 @@ class LateTables:
             return False
         return type(change.holder) is not load.row.cls or any(it is False for it in load.before.values())
 
-    def edited(self, judged: Iterable[tuple[Change, Verdict]], changes: list[Change], cell: Evidence) -> Iterator[Load]:
+    def judge(
+        self, judged: list[tuple[Change, Verdict]], changes: list[Change], cell: Evidence, pin: Callable[[str, str], None]
+    ) -> Iterator[tuple[Change, Verdict]]:
+        """The places that travel beside the `judged` ones. `pin` gets a library and the reason."""
+        homes = set[str]()
+        for load in self._edited(judged, changes, cell):
+            homes.add(load.row.path()[0])
+            if type(load.row.holder) is load.row.cls:
+                yield from ((it, Verdict.MEANT) for it in load.changes())
+            else:
+                pin(load.changes()[0].library, f"{holders.text_of(load.row.path())} has got another class")
+        for it in [it for it in changes if it.how == holders.LENGTH and it.path[0] not in homes]:
+            has_company = any(verdict >= Verdict.GIVEN and other.library == it.library for other, verdict in judged)
+            if verdicts.has_grown_by_cell(it, cell, has_company=has_company):
+                pin(it.library, f"{holders.text_of(it.path)} is too large to find its changes")
+
+    def _edited(self, judged: Iterable[tuple[Change, Verdict]], changes: list[Change], cell: Evidence) -> Iterator[Load]:
         """The loads that this cell has edited. They are forgotten, because their places travel from now on."""
         if not self._loads:
             return

@@ -22,7 +22,7 @@ from nbos_kernel.objects.kind import known
 from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.objects.rebuild import Context
-from nbos_kernel.settings import holders
+from nbos_kernel.settings import holders, statements
 from nbos_kernel.settings.holders import ATTRIBUTE, CELL, CONTENT, CONTEXT, ITEM
 from nbos_kernel.settings.modules import is_made_here
 
@@ -118,7 +118,11 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     if how == CONTENT and code.reads_top and not code.fillers and len(rows) == 2 and not is_fresh:
         return Verdict.MEANT
     is_literal = now in cell.constants if type(now) in (str, int, float) else _is_of_notebook(now) and callable(now)
-    if not is_table and not is_literal and (_OF_PROCESS.search(name) or type(now) not in ATOMS and _CACHE.search(name)):
+    # A cell that switches a cache on gives the library another kind of object there, on which its other changes may rely.
+    is_switched = (
+        type(now) not in (type(before), *ATOMS) and now is not MISSING and not is_fresh and not cell.names.isdisjoint(code.setters)
+    )
+    if not (is_table or is_literal or is_switched) and (_OF_PROCESS.search(name) or type(now) not in ATOMS and _CACHE.search(name)):
         return Verdict.OWN
     if _is_of_process(key) or _is_of_process(now) and not is_literal and not code.takers:
         return Verdict.OWN
@@ -172,8 +176,10 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
 def has_grown_by_cell(change: Change, cell: Evidence, *, has_company: bool) -> bool:
     """Whether a very long table is no cache. It `has_company` if another change of its library travels, of which it may be a part."""
     name, code = _writers(change, list(_upwards(change.row)))
-    is_asked_for = not cell.names.isdisjoint(code.setters) or (not code.fillers and (has_company or name in cell.names))
-    return is_asked_for and not is_named_as_own(name)
+    is_set = id(change.holder) in cell.objects or not cell.names.isdisjoint(code.setters)
+    # Its code may know the table by another name.
+    is_for_effect = any(it.co_name in cell.names and statements.returns_nothing(it) for it in writers.codes_of(change.path[0]))
+    return (is_set or (not code.fillers and (has_company or is_for_effect or name in cell.names))) and not is_named_as_own(name)
 
 
 def is_new_global(holder: Any, before: Any) -> bool:
