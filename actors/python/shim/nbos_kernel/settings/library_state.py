@@ -585,4 +585,6 @@ def _root(change: Change) -> Any:
 
 def _bytes_of(it: Any) -> int:
     is_array = is_a(it, *(getattr(sys.modules.get(home), name, memoryview) for home, name in (("numpy", "ndarray"), ("torch", "Tensor"))))
-    return sys.getsizeof(it) if type(it) in (str, bytes, bytearray, dict, list, set) else it.nbytes if is_array else 0
+    if type(it) in (list, set, dict):
+        return 8 * len(it)
+    return len(it) if type(it) in (str, bytes, bytearray) else it.nbytes if is_array else 0

@@ -38,9 +38,9 @@ _MOST_LATE = 300
 # Holders so far below a module, or below such an object, are still observed.
 _DEEPEST = 6
 _TABLES = frozenset({dict, list, set, collections.OrderedDict, collections.defaultdict})
-# An instance of these classes is no holder of options, but may get a row.
 _WITH_DATA = DATA, LENGTH
 _WEAK = weakref.WeakKeyDictionary
+# An instance of these classes is no holder of options, but may get a row.
 _OTHERS = frozenset(
     map(id, (tuple, object, itertools.count, MethodWrapperType, functools.partial, map, GeneratorType, holders.CACHED, _WEAK))
 )
