@@ -144,3 +144,27 @@ class Parser:
 def speed_up(): Parser.cache, Parser.parse = {}, Parser.remembering
 """
     check_beside_plain([with_library(tmp_path, source), "lib.speed_up()", MOVE, "lib.Parser.parse('a')", CRASH, "lib.Parser.parse('b')"])
+
+
+LAZY = """
+class Lexicon(dict):
+    def _fill(self): dict.__len__(self) or dict.update(self, dict.fromkeys(map(str, range(1000)), 1)); return super()
+    def __getitem__(self, word): return self._fill().__getitem__(word)
+    def __setitem__(self, word, value): self._fill().__setitem__(word, value)
+    def __len__(self): return self._fill().__len__()
+mood = Lexicon()
+class Text:
+    @property
+    def mood(self): return mood["7"]
+"""
+
+
+def test_a_table_that_fills_itself_pins_nothing(tmp_path):
+    check_beside_plain([with_library(tmp_path, LAZY), "text = lib.Text()", "text.mood", MOVE, "lib.Text().mood"])
+
+
+@pytest.mark.parametrize("start", ["lib.Text().mood", pytest.param("pass", marks=pytest.mark.heavy)])
+def test_an_edit_of_a_table_that_fills_itself_pins_its_library(tmp_path, start):
+    with moving() as session:
+        session.run(with_library(tmp_path, LAZY), start, "lib.mood['new'] = 2")
+        assert session.pinned() == ["lib.*"]

@@ -168,6 +168,7 @@ class LibraryState(Setting):
             self.stay(*observer.unread.popitem())
         judged: dict[str, dict[Any, tuple[Change, Verdict]]] = collections.defaultdict(dict)
         observer.late_tables.note(changes, is_new=True)
+        changes = observer.late_tables.without_lazy(changes, observer.evidence, self._namespace)
         found = [*self._judge(changes), *self._bound(scope.names)]
         for change, verdict in (*found, *observer.late_tables.judge(found, changes, observer.evidence, self.stay)):
             if verdict > judged[change.library].get(change.place, (change, Verdict.CACHE))[1]:

@@ -6,8 +6,11 @@ everything that the library has set together with it travels, also the flag that
 
 from __future__ import annotations
 
+import collections
 import gc
+import inspect
 import itertools
+import sys
 from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import dataclass, field
 from types import CodeType, FunctionType, ModuleType
@@ -18,7 +21,8 @@ from nbos_kernel.internal.settings.census import Change, Row
 from nbos_kernel.internal.settings.verdicts import Evidence, Verdict
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.libraries import library_of
-from nbos_kernel.settings import holders
+from nbos_kernel.objects.originals import MISSING
+from nbos_kernel.settings import holders, statements
 
 # A table with fewer entries is no data.
 _LEAST = 100
@@ -42,6 +46,8 @@ class LateTables:
     def __init__(self, observed: Container[int]) -> None:
         self._observed = observed
         self._loads: dict[Row, Load] = {}
+        # These tables fill themselves at their first look-up, which they would not do if an entry had come from another process.
+        self._lazy: set[Row] = set()
 
     def note(self, changes: list[Change], *, is_new: bool) -> None:
         sets = [(it.row, it) for it in changes if it.row is not None and it.how == holders.ATTRIBUTE and type(it.key) is str]
@@ -50,6 +56,17 @@ class LateTables:
             # The other globals of a module have nothing to do with its table.
             if row in rows and (not is_a(row.holder, ModuleType, type) or type(it.now) is bool or _length(it.now)):
                 self._loads.setdefault(row, Load(row, is_new=is_new)).before.setdefault(it.key, it.before)
+
+    def without_lazy(self, changes: list[Change], cell: Evidence, namespace: dict[str, Any]) -> list[Change]:
+        """Takes out the entries with which a lazy table has filled itself, if the cell has no direct way to that table."""
+        new = collections.Counter(it.row for it in changes if it.row is not None and it.how == holders.ITEM and it.before is MISSING)
+        rows = [row for row, count in new.items() if _LEAST <= count == len(row.copy) and _looks_up_by_itself(type(row.holder))]
+        self._lazy.update(rows)
+        chains = [it for code in cell.codes for it in statements.chains(code)] if rows else []
+        # The attribute of a variable's value may have the table's name by chance.
+        names = {name for it in chains if it.module or is_a(namespace.get(it.names[0], sys), ModuleType) for name in it.names}
+        own = {it for it in rows if id(it.holder) not in cell.objects and it.key not in names and not _is_set_in(it, cell)}
+        return [it for it in changes if it.row not in own] if own else changes
 
     def is_loaded_again(self, change: Change) -> bool:
         """Whether another process would overwrite this place, because a flag or the holder's class tells it that nothing is loaded."""
@@ -68,6 +85,8 @@ class LateTables:
                 yield from ((it, Verdict.MEANT) for it in load.changes())
             else:
                 pin(load.changes()[0].library, f"{holders.text_of(load.row.path())} has got another class")
+        for it in [it for it, verdict in judged if it.row in self._lazy and verdict >= Verdict.GIVEN]:
+            pin(it.library, f"{holders.text_of(it.path)} would not load itself on another host")
         for it in [it for it in changes if it.how == holders.LENGTH and it.path[0] not in homes]:
             has_company = any(verdict >= Verdict.GIVEN and other.library == it.library for other, verdict in judged)
             if verdicts.has_grown_by_cell(it, cell, has_company=has_company):
@@ -87,6 +106,14 @@ class LateTables:
                 del self._loads[row]
             elif places & meant or ((places or is_unseen) and _is_called_for_effect(load, cell)):
                 yield self._loads.pop(row)
+
+
+def _looks_up_by_itself(cls: type) -> bool:
+    return all(type(inspect.getattr_static(cls, it)) is FunctionType for it in ("__getitem__", "__len__"))
+
+
+def _is_set_in(row: Row, cell: Evidence) -> bool:
+    return not cell.names.isdisjoint(verdicts.writers_of(row.change(None)).setters)
 
 
 def _length(it: Any) -> int:
