@@ -20,6 +20,7 @@ from typing import Any
 import pytest
 from blake3 import blake3
 from replica import Child, environment
+from test_idle_threads import until
 from xxhash import xxh3_128_digest
 
 from nbos_kernel.internal.wire import pages
@@ -166,13 +167,40 @@ def test_writes_of_system_calls_succeed_and_count() -> None:
 
 
 @pytest.mark.parametrize("flags", [mmap.MAP_SHARED, mmap.MAP_PRIVATE])
-def test_the_mapping_of_a_file_is_always_hashed(tmp_path: Path, flags: int) -> None:
+def test_the_mapping_of_a_new_file_is_always_hashed(tmp_path: Path, flags: int) -> None:
     with open(tmp_path / "file", "w+b", buffering=0) as file:
         file.truncate(1 << 20)
         data = mmap.mmap(file.fileno(), 0, flags)
         hashed(data)
         os.pwrite(file.fileno(), b"x", 50_000)
         assert hashed(data) == len(data)
+
+
+def test_a_private_mapping_is_hashed_only_after_a_change_of_it_or_of_its_file(tmp_path: Path) -> None:
+    if subprocess.check_output(["stat", "-fc%T", tmp_path]).strip() == b"tmpfs":
+        pytest.skip("files in memory are not tracked")
+
+    def mapped(name: str, flags: int = mmap.MAP_PRIVATE) -> mmap.mmap:
+        with open(tmp_path / name, "r+b") as file:
+            return mmap.mmap(file.fileno(), 0, flags)
+
+    for name in (names := ("shared before", "own", "written", "shared later", "deleted")):
+        (tmp_path / name).write_bytes(b"1" * 2 * CHUNK)
+        if name == "shared before":
+            (writer := mapped(name, mmap.MAP_SHARED))[9] = 2
+    shared, own, written, later, deleted = map(mapped, names)
+    until(lambda: not sum(map(hashed, (own, written, later, deleted))))
+    own[CHUNK + 9] = 2
+    assert [hashed(own), hashed(own)] == [CHUNK, 0]
+    own.madvise(mmap.MADV_DONTNEED, CHUNK, PAGE)
+    assert own[CHUNK + 9] == ord("1") and hashed(own) == CHUNK
+    hashed(shared)
+    writer[9] = mapped("shared later", mmap.MAP_SHARED)[9] = 3
+    with open(tmp_path / "written", "r+b", buffering=0) as one, open(tmp_path / "deleted", "r+b", buffering=0) as other:
+        (tmp_path / "deleted").unlink()
+        for byte in b"x", b"y":
+            one.write(byte), other.write(byte)
+            assert [hashed(it) for it in (shared, written, later, deleted)] == [2 * CHUNK] * 4
 
 
 def test_a_forked_child_changes_shared_memory_and_hides_nothing() -> None:

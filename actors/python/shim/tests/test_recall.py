@@ -93,6 +93,36 @@ def test_every_way_to_write_is_found(copied):
         assert (list(map(type, copy[0])), copy[1]) == (list(map(type, root[0])), root[1]), code
 
 
+def test_unwritten_sets_and_their_tuples_and_texts_are_not_read():
+    root, copier = [{(n, str(n)) for n in range(40_000)}, [f"{n:300}" for n in range(40_000)]], Copier()
+    copier.copy(root)
+    copier.copy(root)
+    assert copier.recalled > 80_000 - 4 * 512, "only the items on the two edges of each table are read"
+    changes = "it[0].pop()", "it[0].remove((9, '9')); it[0].add((len(it), 'new'))", "it[1][9] = None; it[1][9] = f'{len(it):300}'"
+    for code in changes:
+        exec(code, {"it": root})
+        for _ in range(2):
+            assert list(map(list, copier.copy(root))) == list(map(list, root)), code
+
+
+@pytest.mark.parametrize("at", [0, 39_999])
+@pytest.mark.parametrize("made", ["n + 0.5", "(n, 1)", "[n]", "f'{n:300}'"])
+def test_a_new_item_at_an_old_address_is_found_on_the_edges_of_a_table(at, made):
+    new, copier = eval(f"lambda n: {made}"), Copier()
+    root = [list(map(new, range(40_000))), {n: new(n) for n in range(40_000)}, {str(n): new(n) for n in range(40_000)}]
+    copier.copy(root)
+    for table, key in zip(root, (at, at, str(at))):
+        table[key] = None
+        table[key] = new(-1)
+    assert copier.copy(root) == root
+
+
+def test_a_recalled_set_is_encoded_again_when_its_units_are_gone():
+    root, copier = [set(range(40_000))], Copier()
+    Copier().copy(root)
+    assert copier.copy(root) == root and copier.recalled > 0
+
+
 def test_a_write_of_a_pickle_hook_is_found_by_the_next_scan(copied):
     root, copier = copied
     copier.copy(root, hook=lambda: root[0].__setitem__(20_000, -1))

@@ -62,3 +62,28 @@ def test_a_small_group_gets_a_seal_once_it_rests_and_loses_it_with_a_change():
         session.run("x[7].sizes[0] = 'changed'")
         session.crash()
         assert session.run("x[7]") == "Namespace(sizes=['changed'])"
+
+
+def test_a_heap_of_many_blocks_gets_no_seal_that_would_read_all_of_it():
+    with moving() as session:
+        session.run("x = [[at] for at in range(600_000)]", "len(x)")
+        assert session.run(f"{SEAL} is None") == "True"
+
+
+VALUES = """
+date(2020, 1, 1); date(2020, 1, 2); time(1); time(1, fold=1); time(1, tzinfo=timezone.utc); time(1, tzinfo=timezone.max)
+datetime(1, 1, 1); datetime(1, 1, 1, fold=1); datetime(1, 1, 1, microsecond=1); datetime(1, 1, 1, tzinfo=timezone.min)
+datetime(1, 1, 1, tzinfo=timezone.max); timedelta(1); timedelta(1, 0, 1); Decimal('1.0'); Decimal('1.00')
+np.int64(0); np.float64(0); np.float64(-0.0); np.complex128(0); np.complex128(1j); np.True_; np.False_; np.str_('a'); np.str_('b')
+np.datetime64(1, 'D'); np.datetime64(1, 's'); slice(1); slice(1, None); np.zeros((2, 1)); np.zeros((1, 2)); np.zeros((1, 2), 'i8')
+"""
+
+
+def test_each_new_value_breaks_a_seal():
+    with moving() as session:
+        session.run("from datetime import *; from decimal import Decimal; import numpy as np", "x = [bytearray() for _ in range(900)]")
+        for value in VALUES.strip().replace("\n", ";").split(";"):
+            assert session.run(f"{SEAL} is None") == "False"
+            shown = session.run(f"x[0] = None; x[0] = {value}; print(repr(x[0]))")
+            assert session.manifest.follow(session.there) == []
+            assert session.there.execute("print(repr(x[0]))").text.strip() == shown

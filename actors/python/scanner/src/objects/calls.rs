@@ -4,7 +4,7 @@ use std::mem::take;
 use std::ops::Range;
 use std::sync::{LazyLock, Mutex};
 
-use super::counts::unexplained;
+use super::counts::reachable;
 use super::encode::{Encoder, NODES};
 use super::fingerprint::{Fingerprint, addresses};
 use super::memory::{Map, Push};
@@ -68,7 +68,7 @@ pub(super) fn serve(request: Object) -> Result<Owned> {
         (b"addresses", _) => return addresses(argument, request.list_item(2)?.class(), request.list_item(3)?.class()),
         (b"inline", _) => inline::switch_on(index(argument)?, index(request.list_item(2)?)?, request.list_item(3)?),
         (b"fold", None) => return inline::fold_below(request),
-        (b"unexplained", None) => return unexplained(request),
+        (b"reachable", None) => return reachable(&state.numbers, request),
         (b"fingerprint", scan) => {
             let numbers = scan.as_ref().map_or(&state.numbers, |scan| &scan.numbers);
             let mut fingerprint = Fingerprint::new(numbers, Reader::new(argument)?)?;

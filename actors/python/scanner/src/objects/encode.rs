@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use super::memory::{Map, Push, mix};
 use super::numbers::join;
-use super::reader::{Layout, Sort};
+use super::reader::Sort;
 use super::scan::{Form, RANKS, SOON, Scan};
 use super::sys::{Object, Owned, prefetch};
 use super::{Result, Stop, arrays};
@@ -135,7 +135,8 @@ impl<'a> Encoder<'a> {
     }
 
     pub(super) fn piece(mut self, index: usize) -> Result<Owned> {
-        let piece = self.scan.pieces.get(index).ok_or(Stop::Refused)?;
+        self.scan.list_source(index)?;
+        let piece = &self.scan.pieces[index];
         let (source, sort, mut at, expected) = (piece.source.get(), piece.sort, [piece.start], piece.signature);
         (0..piece.length).try_for_each(|_| self.scan.reader.batch(source, sort, at[0], &mut at))?;
         self.signature = sort.sign(0);
@@ -161,7 +162,7 @@ impl<'a> Encoder<'a> {
         let has_order = matches!(layout.sort, Sort::Set | Sort::Frozenset) && content.items.len() > 1;
         self.stage = rank.into();
         match layout.sort {
-            Sort::Array => self.array(it, layout, std::mem::take(&mut content.slots)),
+            Sort::Array => self.array(it, std::mem::take(&mut content.slots)),
             Sort::Described => {
                 let memory = description.as_ref().ok_or(Stop::Refused)?.memory.content()?;
                 self.described(memory, content.items.clone())
@@ -235,12 +236,12 @@ impl<'a> Encoder<'a> {
         self.out().put(after)
     }
 
-    fn array(&mut self, it: Object, layout: Layout, slots: Range<usize>) -> Result {
+    fn array(&mut self, it: Object, slots: Range<usize>) -> Result {
         self.out().sized(op::BINGET, NEW_ARRAY)?;
         self.out().put(&[op::MARK])?;
         self.foreign(it.class(), Form::Outside)?;
         self.items(&[op::EMPTY_DICT, op::MARK], slots, &[op::SETITEMS])?;
-        let array = self.scan.reader.array(it, layout).ok_or(Stop::Refused)?;
+        let array = self.scan.reader.arrays.read(it).ok_or(Stop::Refused)?;
         let out = &mut self.sections[self.stage].bytes;
         out.text(op::BINBYTES, array.content())?;
         self.signature = mix(

@@ -3,11 +3,12 @@
 //! Objects count by the order in which they are met, not by their addresses. So the shim can answer for an object of compiled code with
 //! new objects that describe it.
 
+use super::arrays::sign;
 use super::memory::{Addresses, Map, Push, mix};
 use super::numbers::Numbers;
 use super::reader::{Reader, Sort};
 use super::scan::SOON;
-use super::sys::{Object, Owned, prefetch};
+use super::sys::{Object, Owned, prefetch, with_memory};
 use super::{Result, Stop};
 
 /// A dictionary has the address of its table so many bytes after its own.
@@ -76,8 +77,20 @@ impl<'a> Fingerprint<'a> {
             self.signature = mix(self.signature, signature);
         }
         if layout.sort == Sort::Array {
-            let array = self.reader.array(it, layout).ok_or(Stop::Refused)?;
+            let array = self.reader.arrays.read(it).ok_or(Stop::Refused)?;
             self.signature = mix(self.signature, array.sign(array.content()));
+        }
+        let unsigned = self.reader.function(layout).filter(|_| layout.sort == Sort::Instance);
+        if let Some(name) = unsigned.and_then(|it| Sort::Str.atom(it)) {
+            let Reader { read, atoms, .. } = &mut self.reader;
+            if let Some(at) = content
+                .attributes
+                .clone()
+                .step_by(2)
+                .find(|at| atoms.sign(read[*at]) == Some(name))
+            {
+                read[at + 1] = read[at];
+            }
         }
         let mut rest = content.all();
         loop {
@@ -90,6 +103,23 @@ impl<'a> Fingerprint<'a> {
         self.reader.done(0)
     }
 
+    /// The shim's `compat/values.py` has checked these fields of a date or a number.
+    fn value(&mut self, it: Object, fields: Object) -> Result<u64> {
+        let field = |at| {
+            fields
+                .tuple_item(at)?
+                .integer()
+                .map(|it| it as usize)
+                .ok_or(Stop::Refused)
+        };
+        let (content, first) = with_memory(it.address() + field(0)?, field(1)?, |bytes| (sign(bytes), bytes[0]));
+        let zone = Some(field(2)?)
+            .filter(|at| *at != 0 && first != 0)
+            .and_then(|at| it.slot_at(at));
+        let signature = mix(content, it.class().address() as u64);
+        Ok(mix(signature, zone.map_or(Ok(0), |zone| self.item(zone))?))
+    }
+
     fn item(&mut self, it: Object) -> Result<u64> {
         let (layout, address) = (self.reader.layout(it)?, it.address());
         let sort = match self.reader.refine(it, layout).sort {
@@ -100,6 +130,9 @@ impl<'a> Fingerprint<'a> {
             Some(_) if sort == Sort::Float && it.float().is_nan() && self.reader.is_named(it) => {}
             Some((signature, _)) => return Ok(signature),
             None => {}
+        }
+        if sort == Sort::Constant {
+            return self.value(it, self.reader.function(layout).ok_or(Stop::Refused)?);
         }
         if sort == Sort::Value || self.reader.is_named(it) {
             return Ok(Sort::Value.sign(address as u64));

@@ -21,6 +21,8 @@ mod stamps;
 mod sys;
 mod witnesses;
 
+pub(crate) use arrays::sign;
+
 type Result<T = ()> = std::result::Result<T, Stop>;
 
 /// The reason why a call ends early.

@@ -1,5 +1,7 @@
 //! A *note* has all that a scan has learnt from one node, and the pages that it has read for that.
 
+use std::num::NonZeroU8;
+
 use super::Result;
 use super::memory::Map;
 
@@ -21,11 +23,21 @@ pub(super) struct LongNote {
     /// The scan that has read them.
     pub stamp: u32,
     pub outline: u64,
+    /// The pages that lie wholly in the table, and the signature of the items on the other two.
     pub pages: Vec<u32>,
+    pub edges: u64,
     pub nodes: Vec<u32>,
     pub outside: Map<()>,
     /// The start, the length and the signature of each.
     pub pieces: Vec<(isize, usize, u64)>,
+}
+
+/// The note of a long text, or of a tuple of atoms and values. Neither can change, so it holds whenever that of a holder does.
+#[derive(Clone, Copy)]
+pub(super) struct Fixed {
+    pub signature: u64,
+    pub items: u32,
+    pub mark: NonZeroU8,
 }
 
 /// The notes of one block.
@@ -37,6 +49,7 @@ pub(super) struct Notes {
     pub signature: u64,
     /// By place.
     pub long: Map<LongNote>,
+    fixed: Vec<Option<Fixed>>,
     /// The end of the head in `words` for each place, or zero.
     heads: Vec<u32>,
     words: Vec<u32>,
@@ -50,6 +63,24 @@ impl Note<'_> {
 }
 
 impl Notes {
+    #[inline(always)]
+    pub(super) fn fixed(&self, place: usize) -> Option<Fixed> {
+        *self.fixed.get(place)?
+    }
+
+    #[inline(always)]
+    pub(super) fn set_fixed(&mut self, place: usize, note: Option<Fixed>) -> Result {
+        if note.is_some() && self.fixed.len() <= place {
+            let count = (place + 1).next_power_of_two();
+            self.fixed.try_reserve_exact(count - self.fixed.len())?;
+            self.fixed.resize(count, None);
+        }
+        if let Some(old) = self.fixed.get_mut(place) {
+            *old = note;
+        }
+        Ok(())
+    }
+
     pub(super) fn has(&self, place: usize) -> bool {
         self.heads.get(place).is_some_and(|it| *it != 0)
     }
@@ -106,7 +137,7 @@ impl Notes {
             .retain(|place, _| marks.get(*place).is_some_and(|mark| *mark != 0));
         if 3 * self.unused > self.words.len() {
             let mut old = std::mem::take(self);
-            self.long = std::mem::take(&mut old.long);
+            (self.long, self.fixed) = (std::mem::take(&mut old.long), std::mem::take(&mut old.fixed));
             (0..old.heads.len()).try_for_each(|place| old.get(place).map_or(Ok(()), |note| self.put(place, &note)))?;
         }
         self.words.shrink_to_fit();

@@ -14,7 +14,7 @@ use super::{Result, Stop};
 const PIECE: usize = 64 << 10;
 
 pub(super) struct Piece {
-    /// The container, or a list of a set's items.
+    /// The container, or a list of the items of a set that was read.
     pub source: Owned,
     pub sort: Sort,
     pub start: isize,
@@ -23,6 +23,18 @@ pub(super) struct Piece {
 }
 
 impl Scan {
+    /// The piece is about to be encoded. If it belongs to a recalled set, all pieces of that set get their list now.
+    pub(super) fn list_source(&mut self, index: usize) -> Result {
+        let piece = self.pieces.get(index).ok_or(Stop::Refused)?;
+        let source = piece.source.get().hold();
+        if piece.sort == Sort::Set && source.get().class() != Owned::list([])?.get().class() {
+            let list = listed(source.get(), Sort::Set)?;
+            let own = self.pieces.iter_mut().filter(|it| it.source.get() == source.get());
+            own.for_each(|it| it.source = list.get().hold());
+        }
+        Ok(())
+    }
+
     #[inline(never)]
     pub(super) fn cut(&mut self, source: Owned, sort: Sort, is_noted: bool) -> Result<Range<usize>> {
         let (it, width) = (source.get(), if sort == Sort::Dict { 2 } else { 1 });

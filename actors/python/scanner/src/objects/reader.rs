@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::arrays::Array;
+use super::arrays::Arrays;
 use super::atoms::Atoms;
 use super::inline::Inline;
 use super::memory::{Map, Push, mix};
@@ -92,12 +92,14 @@ pub(super) enum Table {
     /// A list or a dictionary, and whether it is a dictionary.
     Of(Object, bool),
     Inline(Inline),
+    Set(Object),
 }
 
 pub(super) struct Reader {
     /// The content of the objects at hand, innermost last. The reader holds it before it calls the shim.
     pub read: Vec<Object>,
     pub atoms: Atoms,
+    pub arrays: Arrays,
     /// The newest thread state, while the scan relies on notes.
     pub last_thread: Option<u64>,
     held: Vec<Owned>,
@@ -193,6 +195,7 @@ impl Table {
         match self {
             Self::Of(it, is_dict) => it.outline(is_dict),
             Self::Inline(it) => it.outline(),
+            Self::Set(it) => it.set_table().0,
         }
     }
 
@@ -201,6 +204,7 @@ impl Table {
         match self {
             Self::Of(it, is_dict) => it.table(is_dict),
             Self::Inline(it) => it.table(),
+            Self::Set(it) => it.set_table().1,
         }
     }
 
@@ -229,6 +233,7 @@ impl Reader {
         let mut reader = Self {
             read: Vec::new(),
             atoms: Atoms::default(),
+            arrays: Arrays::default(),
             last_thread: None,
             held: Vec::new(),
             names: Vec::new(),
@@ -372,26 +377,15 @@ impl Reader {
         Ok(is_all.then_some(Table::Of(own, true)))
     }
 
-    /// None for an array that only the shim can copy.
-    #[inline(never)]
-    pub(super) fn array(&self, it: Object, layout: Layout) -> Option<Array> {
-        let base = it
-            .slot(self.names[layout.names as usize].get().list_item(2).ok()?)
-            .ok()??;
-        if base.class() == it.class() {
-            return Array::of(it, Some(base));
-        }
-        self.layouts
-            .get(&base.class().address())
-            .filter(|it| it.sort == Sort::None)
-            .and_then(|_| Array::of(it, None))
+    /// The `function` of the shim's layout.
+    pub(super) fn function(&self, layout: Layout) -> Option<Object> {
+        self.functions[layout.names as usize].as_ref().map(Owned::get)
     }
 
     /// None for an object that only the shim can copy, which counts as named from then on. This calls the shim.
     #[inline(never)]
     pub(super) fn description(&mut self, it: Object, layout: Layout) -> Result<Option<Description>> {
-        let function = self.functions[layout.names as usize].as_ref().map(Owned::get);
-        let (answer, has_referents) = match function {
+        let (answer, has_referents) = match self.function(layout) {
             // A tuple in place of the function is the answer for all instances.
             Some(answer) if self.layout(answer)?.sort == Sort::Tuple => (Some(answer.hold()), true),
             _ => (self.ask(it, layout)?, false),
@@ -423,15 +417,16 @@ impl Reader {
 
     fn ask(&mut self, it: Object, layout: Layout) -> Result<Option<Owned>> {
         self.steps += DESCRIPTION;
-        let function = self.functions[layout.names as usize].as_ref().map(Owned::get);
-        function.map(|function| self.call(function, it)).transpose()
+        self.function(layout)
+            .map(|function| self.call(function, it))
+            .transpose()
     }
 
     /// The layout of this very object.
     #[inline(always)]
-    pub(super) fn refine(&self, it: Object, layout: Layout) -> Layout {
+    pub(super) fn refine(&mut self, it: Object, layout: Layout) -> Layout {
         let is_too_large = layout.atom == Some(Sort::Int) && it.integer().is_none();
-        if !is_too_large && (layout.sort != Sort::Array || self.array(it, layout).is_some()) {
+        if !is_too_large && (layout.sort != Sort::Array || self.arrays.read(it).is_some()) {
             return layout;
         }
         Layout {

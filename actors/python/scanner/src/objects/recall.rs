@@ -4,15 +4,16 @@
 //! and the garbage collector write to it. The scan does not hold a recalled node.
 
 use std::mem::{replace, take};
+use std::num::NonZeroU8;
 use std::ops::Range;
 
 use super::memory::{Push, mix};
-use super::notes::{LongNote, Note};
+use super::notes::{Fixed, LongNote, Note};
 use super::numbers::{Numbers, join, split};
 use super::pieces::{Piece, listed};
 use super::reader::{Layout, Sort, Table};
-use super::scan::{Form, Item, Scan, first_mark};
-use super::sys::{Object, prefetch};
+use super::scan::{Form, Item, Scan, first_mark, is_key};
+use super::sys::{Object, prefetch, with_memory};
 use super::{Result, Stop};
 use crate::pages::PAGE;
 
@@ -89,6 +90,12 @@ impl Scan {
                 let it = Object::at(self.numbers.address(number))?;
                 let layout = self.reader.layout(it)?;
                 is_met = !self.reader.is_named(it) && self.recalls_one(it, layout, number)?;
+            } else if !is_met
+                && let Some(note) = self.numbers.notes(index).fixed(place)
+                && !self.reader.is_named(Object::at(self.numbers.address(number))?)
+            {
+                self.take_recalled(number, note.mark.get(), note.signature, note.items as usize)?;
+                is_met = true;
             }
             if is_met {
                 self.reference(number)?;
@@ -105,25 +112,68 @@ impl Scan {
     /// The pieces of a long container.
     #[inline(never)]
     pub(super) fn cut_or_recall(&mut self, it: Object, sort: Sort, number: u32) -> Result<Range<usize>> {
-        let (is_dict, (index, place)) = (sort == Sort::Dict, split(number));
-        if self.recall.phase == Phase::Unchecked && sort != Sort::Set && it.outline(is_dict)[0] > 4 * FEW {
+        let (index, place) = split(number);
+        let table = if sort == Sort::Set {
+            Table::Set(it)
+        } else {
+            Table::Of(it, sort == Sort::Dict)
+        };
+        if self.recall.phase == Phase::Unchecked && table.outline()[0] > 4 * FEW {
             self.check_pages();
         }
-        if self.recall.phase != Phase::Checked || sort == Sort::Set {
+        if self.recall.phase != Phase::Checked {
             return self.cut(listed(it, sort)?, sort, false);
         }
-        let (outline, old) = (
-            outline(it, Table::Of(it, is_dict)),
-            self.numbers.notes_mut(index).long.remove(&place),
-        );
+        let (outline, old) = (outline(it, table), self.numbers.notes_mut(index).long.remove(&place));
         let holds =
             |note: &LongNote| note.outline == outline && self.numbers.stamps.are_unwritten(&note.pages, note.stamp);
         let (note, pieces) = match old.filter(holds) {
-            Some(note) => self.recall_long(it, sort, note)?,
-            None => self.read_long(it, sort, outline)?,
+            Some(note) if note.edges == self.edges(table, sort)? => self.recall_long(it, sort, note)?,
+            _ => self.read_long(it, sort, table)?,
         };
         self.numbers.notes_mut(index).long.try_push((place, note))?;
         Ok(pieces)
+    }
+
+    /// Reads the items on the first and the last page of a long table, because its neighbours in memory write to these pages.
+    fn edges(&mut self, table: Table, sort: Sort) -> Result<u64> {
+        let (all, inner, start) = (table.memory(), whole_pages(table), self.reader.read.len());
+        if inner.is_empty() {
+            return Err(Stop::Refused);
+        }
+        let (words, objects) = match table {
+            Table::Of(it, true) => (
+                it.entry_len(),
+                it.entry_len().checked_sub(2).ok_or(Stop::Refused)?..it.entry_len(),
+            ),
+            Table::Set(_) => (2, 0..1),
+            _ => (1, 0..1),
+        };
+        let (size, mut signature) = (8 * words, 0);
+        for index in
+            (0..(inner.start - all.start).div_ceil(size)).chain((inner.end - all.start) / size..all.len() / size)
+        {
+            with_memory(all.start + index * size, size, |entry| {
+                let entry = entry.as_chunks().0;
+                signature = entry.iter().copied().map(u64::from_ne_bytes).fold(signature, mix);
+                // A set leaves a marker with this hash in the place of a removed item.
+                let found = entry[objects.clone()]
+                    .iter()
+                    .filter(|_| sort != Sort::Set || entry[1] != [0xff; 8]);
+                found
+                    .flat_map(|it| Object::at(usize::from_ne_bytes(*it)))
+                    .try_for_each(|it| self.reader.read.try_push(it))
+            })?;
+        }
+        for at in start..self.reader.read.len() {
+            let item = self.item(self.reader.read[at])?;
+            if item.mark > 1 && is_key(sort, at - start) {
+                self.final_mark(self.reader.read[at], item.mark, Some(sort))?;
+            }
+            signature = mix(signature, item.signature);
+        }
+        self.reader.done(start)?;
+        self.visit_deep().map(|()| signature)
     }
 
     fn recall_long(&mut self, it: Object, sort: Sort, mut note: LongNote) -> Result<(LongNote, Range<usize>)> {
@@ -135,7 +185,9 @@ impl Scan {
                 return Err(Stop::Refused);
             }
             if self.mark(number) == 0 {
-                prefetch(note.nodes.get(at + 16).map_or(0, |it| self.numbers.address(*it)));
+                if self.numbers.notes(split(number).0).has(split(number).1) {
+                    prefetch(note.nodes.get(at + 16).map_or(0, |it| self.numbers.address(*it)));
+                }
                 self.follow(number)?;
             } else {
                 self.reference(number)?;
@@ -158,14 +210,15 @@ impl Scan {
         Ok((note, first..self.pieces.len()))
     }
 
-    fn read_long(&mut self, it: Object, sort: Sort, outline: u64) -> Result<(LongNote, Range<usize>)> {
+    fn read_long(&mut self, it: Object, sort: Sort, table: Table) -> Result<(LongNote, Range<usize>)> {
         let (pages, referents) = (take(&mut self.recall.pages), take(&mut self.recall.referents));
-        self.note_memory(it.table(sort == Sort::Dict))?;
-        let pieces = self.cut(it.hold(), sort, true)?;
+        self.note_memory(whole_pages(table))?;
+        let pieces = self.cut(listed(it, sort)?, sort, true)?;
         let (stamp, pages) = (self.numbers.stamps.now, replace(&mut self.recall.pages, pages));
         let mut note = LongNote {
             stamp,
-            outline,
+            outline: outline(it, table),
+            edges: self.edges(table, sort)?,
             pages,
             ..LongNote::default()
         };
@@ -191,7 +244,6 @@ impl Scan {
         if outline(it, container) != note.outline || !self.numbers.stamps.are_unwritten(note.pages, notes.stamp) {
             return Ok(false);
         }
-        recall.nodes += 1;
         for referent in referents_of(note.referents) {
             match referent {
                 Referent::Node(number) if self.numbers.was_given(number, notes.stamp) => {
@@ -203,12 +255,28 @@ impl Scan {
                 Referent::Outside(address) => recall.outside.try_push(address)?,
             }
         }
-        self.found.nodes += 1;
-        self.found.items += container.items();
-        let (mark, signature) = (first_mark(layout), note.signature);
-        let block = self.block_with(number)?;
-        (block.marks[place], block.signature) = (mark, block.signature.wrapping_add(signature));
+        self.take_recalled(number, first_mark(layout), note.signature, container.items())?;
         Ok(true)
+    }
+
+    #[inline(always)]
+    fn take_recalled(&mut self, number: u32, mark: u8, signature: u64, items: usize) -> Result {
+        self.recall.nodes += 1;
+        self.found.nodes += 1;
+        self.found.items += items;
+        let block = self.block_with(number)?;
+        (block.marks[split(number).1], block.signature) = (mark, block.signature.wrapping_add(signature));
+        Ok(())
+    }
+
+    /// The node that was just read cannot change.
+    #[inline(always)]
+    pub(super) fn note_fixed(&mut self, number: u32, signature: u64, items: usize) -> Result {
+        let ((index, place), items) = (split(number), items as u32);
+        let mark = NonZeroU8::new(self.mark(number)).filter(|_| self.recall.phase == Phase::Checked);
+        self.numbers
+            .notes_mut(index)
+            .set_fixed(place, mark.map(|mark| Fixed { signature, items, mark }))
     }
 
     /// Reads the referents of recalled nodes. Each has to travel as it did, because its holder's signature says so.
@@ -351,6 +419,10 @@ fn outline(it: Object, container: Table) -> u64 {
     let [length, first, second] = container.outline().map(|word| word as u64);
     let identity = mix(mix(0, it.address() as u64), it.class().address() as u64);
     mix(identity, mix(mix(0, first ^ length.rotate_right(16)), second))
+}
+
+fn whole_pages(table: Table) -> Range<usize> {
+    table.memory().start.next_multiple_of(PAGE)..table.memory().end / PAGE * PAGE
 }
 
 /// From the last to the first.

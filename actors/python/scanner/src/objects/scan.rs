@@ -395,6 +395,8 @@ impl Scan {
         let number = known.map_or_else(|| self.numbers.give(it.address()), Ok)?;
         self.numbers.correct(number, it.address());
         let (index, place) = split(number);
+        // The object may be a new one at an old address, and an interrupt may come before its visit.
+        self.numbers.notes_mut(index).set_fixed(place, None)?;
         self.block_with(number)?.hold(place, it)?;
         let block = &mut self.blocks[index];
         block.marks[place] = first_mark(layout);
@@ -450,6 +452,7 @@ impl Scan {
         let has_text = layout.atom == Some(Sort::Str);
         let (mut weight, mut rank, mut marks) = (16 + if has_text { it.text_len() } else { 0 }, 1, 0);
         let (mut rest, mut fetched) = (content.all(), 0);
+        let mut is_fixed = !layout.is_derived && matches!(sort, Sort::Tuple | Sort::Str | Sort::Bytes);
         loop {
             let (signed, count, more) = self.reader.atoms.run(&self.reader.read[rest.clone()], signature);
             (signature, weight) = (signed, weight + more);
@@ -464,6 +467,8 @@ impl Scan {
             draft.map_or(Ok(()), |_| self.note_item(self.reader.read[at], item))?;
             signature = mix(signature, item.signature);
             weight += usize::from(item.weight);
+            // A float that comes this way is not-a-number, which becomes an outside object when a variable takes it.
+            is_fixed &= !matches!(item.form, Form::Node | Form::Outside | Form::Atom(Sort::Float));
             if item.mark > 1 {
                 let of_pairs = at.checked_sub(content.items.end);
                 let is_key =
@@ -475,7 +480,7 @@ impl Scan {
             }
         }
         if sort == Sort::Array {
-            let array = self.reader.array(it, layout).ok_or(Stop::Refused)?;
+            let array = self.reader.arrays.read(it).ok_or(Stop::Refused)?;
             (signature, weight) = (
                 mix(signature, array.sign(array.content())),
                 weight + array.content().len() + 32,
@@ -509,6 +514,9 @@ impl Scan {
         let signature = mix(signature, block.rank(place).into());
         block.signature = block.signature.wrapping_add(signature);
         self.note(draft, number, signature)?;
+        if is_fixed {
+            self.note_fixed(number, signature, content.all().len())?;
+        }
         if is_new {
             self.numbers.weigh(number, weight + sort.atom(it).map_or(0, |it| it.1));
         }

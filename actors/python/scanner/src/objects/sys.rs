@@ -47,19 +47,27 @@ struct Set {
     finger: usize,
 }
 
-/// `Py_buffer`, of an array of numpy. Other objects may give pointers into the structure itself, which moves.
+/// `Py_buffer`.
 #[repr(C)]
-pub(super) struct Buffer {
-    start: *const u8,
-    owner: usize,
-    length: usize,
+struct Buffer {
+    memory: [usize; 3],
     item_size: isize,
-    read_only: c_int,
-    axes: c_int,
+    flags: [c_int; 2],
     format: *const c_char,
+    unused: [usize; 4],
+}
+
+/// The start of `PyArrayObject`, which numpy's ABI fixes. This copy is borrowed like its array.
+#[repr(C)]
+pub(super) struct Fields {
+    head: Head,
+    pub start: usize,
+    axes: c_int,
     shape: *const isize,
     strides: *const isize,
-    unused: [usize; 2],
+    base: Option<Object>,
+    pub dtype: Object,
+    flags: u32,
 }
 
 type Visit = extern "C" fn(Object, &mut Vec<Object>) -> c_int;
@@ -93,14 +101,13 @@ unsafe extern "C" {
     safe fn PySet_Size(it: Object) -> isize;
     safe fn PyDict_Size(it: Object) -> isize;
     safe fn PyDict_Next(it: Object, at: &mut isize, key: &mut Object, value: &mut Object) -> c_int;
-    safe fn PyBuffer_IsContiguous(buffer: &Buffer, order: c_char) -> c_int;
     safe fn PyInterpreterState_Get() -> *mut c_void;
     fn PyThreadState_New(interpreter: *mut c_void) -> *mut c_void;
     fn PyThreadState_GetID(state: *mut c_void) -> u64;
     fn PyThreadState_Clear(state: *mut c_void);
     fn PyThreadState_Delete(state: *mut c_void);
     fn PyObject_GetBuffer(it: Object, buffer: *mut Buffer, flags: c_int) -> c_int;
-    fn PyBuffer_Release(buffer: &mut Buffer);
+    fn PyBuffer_Release(buffer: *mut Buffer);
     fn PyType_GetSlot(class: Object, slot: c_int) -> Option<Traverse>;
     fn PyBytes_FromStringAndSize(bytes: *const u8, length: isize) -> Option<Owned>;
     fn PyUnicode_AsEncodedString(it: Object, encoding: *const c_char, errors: *const c_char) -> Option<Owned>;
@@ -306,6 +313,23 @@ impl Object {
         (traverse(self, visit, into) == 0).then_some(()).ok_or(Stop::NoMemory)
     }
 
+    /// The words in an entry of a dictionary's table. The last is the value, and the one before it the key.
+    pub(super) fn entry_len(self) -> usize {
+        match self.outline(true) {
+            // SAFETY: as in `table`.
+            [_, keys, 0] => 2 + usize::from(unsafe { word(keys, 1) }.to_le_bytes()[2] == 0),
+            _ => 1,
+        }
+    }
+
+    /// As `outline` and `table`, for a set.
+    pub(super) fn set_table(self) -> ([usize; 3], Range<usize>) {
+        // SAFETY: as in `plan`.
+        let set = unsafe { ptr::with_exposed_provenance::<Set>(self.address()).read() };
+        let (start, end) = (set.table.addr(), set.table.wrapping_add(set.mask + 1).addr());
+        ([set.counts[1], start, end], start..end)
+    }
+
     /// The plan of a set's table, as the shim's `compat/sets.py` describes it.
     pub(super) fn plan(self) -> Result<Vec<u8>> {
         // SAFETY: the shim lets a scan take an object for a set only after it has checked this layout.
@@ -325,13 +349,29 @@ impl Object {
         Ok(plan)
     }
 
-    /// The memory of an array of numpy.
-    pub(super) fn buffer(self) -> Option<Buffer> {
-        let mut buffer = MaybeUninit::zeroed();
-        // SAFETY: Python fills the structure unless it fails.
-        let filled =
-            unsafe { (PyObject_GetBuffer(self, buffer.as_mut_ptr(), RECORDS) == 0).then(|| buffer.assume_init()) };
-        filled.ok_or_else(refused).ok()
+    /// The shim has said that the object's class is numpy's array.
+    pub(super) fn as_array(self) -> Fields {
+        // SAFETY: the object lives, and has these fields.
+        unsafe { ptr::with_exposed_provenance::<Fields>(self.address()).read() }
+    }
+
+    /// The size of an array's items, and whether they are neither objects nor records. None if the array has no buffer, as one of dates.
+    pub(super) fn item_format(self) -> Option<(isize, bool)> {
+        let mut place = MaybeUninit::<Buffer>::zeroed();
+        // SAFETY: Python fills the structure unless it fails, and its pointers hold until it is released.
+        unsafe {
+            (PyObject_GetBuffer(self, place.as_mut_ptr(), RECORDS) == 0)
+                .then_some(())
+                .ok_or_else(refused)
+                .ok()?;
+            let Buffer { item_size, format, .. } = place.assume_init_read();
+            let is_plain = !CStr::from_ptr(format)
+                .to_bytes()
+                .iter()
+                .any(|code| b"OT".contains(code));
+            PyBuffer_Release(place.as_mut_ptr());
+            Some((item_size, is_plain))
+        }
     }
 
     /// The `__dict__` of an instance, which holds it.
@@ -394,60 +434,67 @@ impl Owned {
     }
 }
 
-// SAFETY, for all of these: the pointers hold until the buffer is released.
-impl Buffer {
-    pub(super) fn address(&self) -> usize {
-        self.start.addr()
+// SAFETY, for all of these: the pointers hold while the array is borrowed.
+impl Fields {
+    const IN_C_ORDER: u32 = 1;
+    const DENSE: u32 = 3;
+    const OWNS_DATA: u32 = 4;
+    const WRITEABLE: u32 = 0x400;
+    const WARNS_ON_WRITE: u32 = 1 << 31;
+
+    pub(super) fn base(&self) -> Option<Object> {
+        self.base
     }
 
     pub(super) fn is_read_only(&self) -> bool {
-        self.read_only != 0
+        self.flags & (Self::WRITEABLE | Self::WARNS_ON_WRITE) != Self::WRITEABLE
     }
 
-    pub(super) fn format(&self) -> &[u8] {
-        unsafe { CStr::from_ptr(self.format) }.to_bytes()
+    pub(super) fn is_in_c_order(&self) -> bool {
+        self.flags & Self::IN_C_ORDER != 0
     }
 
     pub(super) fn shape(&self) -> &[isize] {
-        if self.axes == 0 {
-            &[]
-        } else {
-            unsafe { slice::from_raw_parts(self.shape, self.axes as usize) }
-        }
+        unsafe { items(self.shape, self.axes as usize) }
     }
 
     pub(super) fn strides(&self) -> &[isize] {
-        if self.axes == 0 {
-            &[]
-        } else {
-            unsafe { slice::from_raw_parts(self.strides, self.axes as usize) }
+        unsafe { items(self.strides, self.axes as usize) }
+    }
+
+    /// The bytes, if they lie in the order of C or of Fortran. The size is that of [`Object::item_format`].
+    pub(super) fn content(&self, item_size: isize) -> Option<&[u8]> {
+        Some(unsafe {
+            items(
+                ptr::with_exposed_provenance(self.start),
+                self.dense_len()? * item_size as usize,
+            )
+        })
+    }
+
+    /// The references that an array of objects owns. None for any other array, and for one that is neither dense nor a view.
+    pub(super) fn objects(&self) -> Option<&[Option<Object>]> {
+        // The letter of a dtype's kind follows its head and the class of its scalars.
+        let [kind, ..] = unsafe { word(self.dtype.address(), 3) }.to_ne_bytes();
+        match (kind, self.flags & Self::OWNS_DATA) {
+            (b'O', 0) => self.base.map(|_| &[][..]),
+            (b'O', _) => Some(unsafe { items(ptr::with_exposed_provenance(self.start), self.dense_len()?) }),
+            _ => None,
         }
     }
 
-    /// numpy's buffer has a stride of its own for an axis with one element.
-    pub(super) fn true_strides(&self) -> &[isize] {
-        // SAFETY: the owner is an array, and numpy's ABI fixes the place of `strides` in `PyArrayObject`.
-        match self.axes {
-            0 => &[],
-            axes => unsafe { slice::from_raw_parts(ptr::with_exposed_provenance(word(self.owner, 5)), axes as usize) },
-        }
-    }
-
-    pub(super) fn is_dense(&self, order: u8) -> bool {
-        !self.start.is_null() && PyBuffer_IsContiguous(self, order as c_char) != 0
-    }
-
-    /// The bytes, if they lie in the order of C or of Fortran.
-    pub(super) fn content(&self) -> Option<&[u8]> {
-        self.is_dense(b'A')
-            .then(|| unsafe { slice::from_raw_parts(self.start, self.length) })
+    fn dense_len(&self) -> Option<usize> {
+        (self.start != 0 && self.flags & Self::DENSE != 0).then(|| self.shape().iter().product::<isize>() as usize)
     }
 }
 
-impl Drop for Buffer {
-    fn drop(&mut self) {
-        // SAFETY: Python has filled it, and it is released once.
-        unsafe { PyBuffer_Release(self) }
+/// The pointer to no items may be null.
+unsafe fn items<'a, T>(start: *const T, length: usize) -> &'a [T] {
+    // SAFETY: the caller answers for both.
+    if length == 0 {
+        &[]
+    } else {
+        unsafe { slice::from_raw_parts(start, length) }
     }
 }
 
@@ -465,11 +512,8 @@ pub(super) unsafe fn word(address: usize, at: usize) -> usize {
 
 /// The memory belongs to a living object, as the shim or an earlier witness has said.
 pub(super) fn with_memory<T>(address: usize, length: usize, read: impl FnOnce(&[u8]) -> T) -> T {
-    if length == 0 {
-        return read(&[]);
-    }
     // SAFETY: no Python runs meanwhile, which could free it.
-    read(unsafe { slice::from_raw_parts(ptr::with_exposed_provenance(address), length) })
+    read(unsafe { items(ptr::with_exposed_provenance(address), length) })
 }
 
 /// Asks the processor to fetch memory that will be read soon.

@@ -1,18 +1,20 @@
 //! The write protection of this process's pages. A write to a protected page never waits: Linux only removes the protection.
 
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader};
+use std::io;
 use std::mem::ManuallyDrop;
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, Instant};
 
+use super::Span;
+use super::mappings::{self, Mapping};
 use super::sys::{self, Filter, Request};
-use super::{Span, common};
 
 // These are the categories of ioctl_pagemap_scan(2).
 const WP_ALLOWED: usize = 1;
 const WRITTEN: usize = 1 << 1;
+const OF_FILE: usize = 1 << 2;
 const PRESENT: usize = 1 << 3;
 const SWAPPED: usize = 1 << 4;
 const IS_HUGE: usize = 1 << 6;
@@ -31,6 +33,12 @@ pub(super) const UNREGISTERED: Filter = Filter {
 pub(super) const ABSENT: Filter = Filter {
     all: 0,
     none: PRESENT | SWAPPED,
+    any: 0,
+};
+/// In a private mapping of a file, these are the pages that the process has written.
+pub(super) const COPIED: Filter = Filter {
+    all: PRESENT,
+    none: OF_FILE,
     any: 0,
 };
 pub(super) const HUGE: Filter = Filter {
@@ -57,12 +65,6 @@ struct Descriptor {
     open: fn() -> io::Result<File>,
 }
 
-struct Mapping {
-    span: Span,
-    /// Only this process's page tables lead to private memory without a file.
-    is_own: bool,
-}
-
 impl Linux {
     pub(super) fn open() -> io::Result<Self> {
         Ok(Self {
@@ -77,17 +79,24 @@ impl Linux {
 
     /// Registers the mappings that have these pages, and tells `registers` of them first. Registering a part of a mapping would split it,
     /// which makes mremap(2) fail and counts against the limit on mappings.
-    pub(super) fn register(&mut self, span: &Span, registers: impl FnOnce(&Span)) -> io::Result<()> {
+    /// Gives their extent, too.
+    pub(super) fn register(
+        &mut self,
+        span: &Span,
+        suits: fn(&Mapping) -> bool,
+        registers: impl FnOnce(&Span),
+    ) -> io::Result<(Span, Vec<Mapping>)> {
         const MODE_WP: usize = 2;
-        let whole = own_mappings(span)?;
+        let widened = |all: Span, it: &Mapping| all.start.min(it.span.start)..all.end.max(it.span.end);
+        let whole = mappings::of(span, suits)?.iter().fold(span.clone(), widened);
         registers(&whole);
         self.request(Request::Register, &whole, MODE_WP)?;
-        // A thread may have mapped a file there meanwhile.
-        if let Err(error) = own_mappings(&whole) {
+        // A thread may have mapped something else there meanwhile.
+        let found = mappings::of(&whole, suits);
+        if found.is_err() {
             self.request(Request::Unregister, &whole, 0)?;
-            return Err(error);
         }
-        Ok(())
+        Ok((whole, found?))
     }
 
     pub(super) fn protect(&mut self, span: &Span) -> io::Result<()> {
@@ -180,35 +189,4 @@ fn open_faults() -> io::Result<File> {
 
 fn open_pagemap() -> io::Result<File> {
     File::open("/proc/self/pagemap")
-}
-
-/// The extent of the mappings that overlap a span. Fails if another process or a device could write to one of them.
-fn own_mappings(span: &Span) -> io::Result<Span> {
-    let mut whole = span.clone();
-    for line in BufReader::new(File::open("/proc/self/maps")?).split(b'\n') {
-        let mapping = Mapping::parse(&String::from_utf8_lossy(&line?)).ok_or(io::ErrorKind::InvalidData)?;
-        if mapping.span.start >= span.end {
-            break;
-        }
-        if !common(&mapping.span, span).is_empty() {
-            if !mapping.is_own {
-                return Err(io::ErrorKind::Unsupported.into());
-            }
-            whole = whole.start.min(mapping.span.start)..whole.end.max(mapping.span.end);
-        }
-    }
-    Ok(whole)
-}
-
-impl Mapping {
-    /// Reads a line of proc_pid_maps(5).
-    fn parse(line: &str) -> Option<Self> {
-        let mut fields = line.split_ascii_whitespace();
-        let (start, end) = fields.next()?.split_once('-')?;
-        let (rights, device, inode) = (fields.next()?, fields.nth(1)?, fields.next()?);
-        Some(Self {
-            span: usize::from_str_radix(start, 16).ok()?..usize::from_str_radix(end, 16).ok()?,
-            is_own: rights.ends_with('p') && device == "00:00" && inode == "0",
-        })
-    }
 }

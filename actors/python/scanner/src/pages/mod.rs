@@ -3,7 +3,9 @@
 //! `docs/internals/buffers.md` explains the rules. The shim's `internal/wire/pages.py` calls `exports`.
 
 mod exports;
+mod files;
 mod linux;
+mod mappings;
 mod records;
 mod set;
 mod sys;

@@ -1,9 +1,9 @@
 //! The fingerprints of buffers, by address. Nothing here calls Linux.
 
 use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hasher};
 
 use super::{CHUNK, Print, Span, common};
+use crate::objects::sign;
 
 /// Records outlive their buffers. At this number of records, about 50 MB, the half that was not seen for longest goes.
 const MOST: usize = 1 << 18;
@@ -24,6 +24,8 @@ pub(super) struct Record {
     /// Linux has refused to register the buffer, and is not asked again before this run of code.
     pub(super) refused_until: u64,
     pub(super) had_huge_pages: bool,
+    /// In the mapping of a file: the pages that the process has written.
+    pub(super) copied: Vec<Span>,
 }
 
 #[derive(Clone, Default)]
@@ -52,6 +54,7 @@ impl Records {
                 seen: 0,
                 refused_until: 0,
                 had_huge_pages: false,
+                copied: Vec::new(),
             })
     }
 
@@ -95,10 +98,7 @@ impl Record {
     /// A hash of the edges in the content of a chunk.
     pub(super) fn edges(&self, number: usize, content: &[u8]) -> u64 {
         let offset = |address: usize| address.saturating_sub(self.span_of(number).start).min(content.len());
-        let mut hasher = DefaultHasher::new();
-        hasher.write(&content[..offset(self.pages.start)]);
-        hasher.write(&content[offset(self.pages.end)..]);
-        hasher.finish()
+        sign(&content[..offset(self.pages.start)]) ^ sign(&content[offset(self.pages.end)..]).rotate_left(1)
     }
 
     /// Takes in which pages are still protected, and returns the spans to protect again: at most one begins in each chunk.

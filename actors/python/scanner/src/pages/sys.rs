@@ -1,9 +1,10 @@
 //! The calls of Linux and of CUDA's driver that Rust cannot check. None of them changes the content of the memory that it names.
 #![allow(unsafe_code)]
 
-use std::ffi::{c_char, c_int, c_long, c_ulong, c_void};
+use std::ffi::{CString, c_char, c_int, c_long, c_ulong, c_void};
 use std::io;
 use std::os::fd::{FromRawFd, OwnedFd, RawFd};
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Span;
@@ -13,6 +14,7 @@ unsafe extern "C" {
     fn syscall(number: c_long, ...) -> c_long;
     fn ioctl(descriptor: c_int, request: c_ulong, ...) -> c_int;
     fn fcntl(descriptor: c_int, command: c_int, ...) -> c_int;
+    fn statfs(path: *const c_char, answer: &mut [usize; 32]) -> c_int;
     fn madvise(start: usize, len: usize, advice: c_int) -> c_int;
     fn vmsplice(pipe: c_int, spans: *const [usize; 2], count: usize, flags: c_int) -> isize;
     fn dlopen(name: *const c_char, flags: c_int) -> *mut c_void;
@@ -94,6 +96,15 @@ pub(super) fn scan(pagemap: RawFd, span: &Span, Filter { all, none, any }: Filte
 pub(super) fn status_flags(descriptor: RawFd) -> io::Result<c_int> {
     // SAFETY: the command takes no pointer and changes nothing, whoever owns the descriptor.
     checked(unsafe { fcntl(descriptor, 3) })
+}
+
+/// False for a file system in memory, where a write through a shared mapping does not set the times of its file: statfs(2).
+pub(super) fn is_on_disk(path: &Path) -> bool {
+    const TMPFS_RAMFS_HUGETLBFS: [u32; 3] = [0x0102_1994, 0x8584_58f6, 0x9584_58f6];
+    let (path, mut answer) = (CString::new(path.as_os_str().as_encoded_bytes()), [0; 32]);
+    // SAFETY: the structure has 15 words, and the first is the type.
+    path.is_ok_and(|it| unsafe { statfs(it.as_ptr(), &mut answer) } == 0)
+        && !TMPFS_RAMFS_HUGETLBFS.contains(&(answer[0] as u32))
 }
 
 /// Both kinds of advice only make later accesses faster, so a refusal does no harm.

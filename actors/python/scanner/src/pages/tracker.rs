@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Instant;
 
+use super::files::Files;
 use super::linux::{self, Linux};
+use super::mappings::Mapping;
 use super::records::Records;
 use super::sys::{self, Advice};
 use super::{CHUNK, PAGE, PageSet, Print, Span, common, joined};
@@ -20,6 +22,7 @@ const REFUSED_FOR: u64 = 8;
 pub(crate) struct Tracker {
     linux: Linux,
     records: Records,
+    files: Files,
     /// The pages of objects that nothing has protected anew since [`Self::watch`].
     watched: PageSet,
     page: usize,
@@ -51,6 +54,7 @@ impl Tracker {
         Ok(Self {
             linux: Linux::open()?,
             records: Records::default(),
+            files: Files::default(),
             watched: PageSet::default(),
             page: sys::page_size(),
             looks: 0,
@@ -77,6 +81,10 @@ impl Tracker {
             }
             self.register(&buffer, &written)?;
             self.protect(&buffer, &written)?;
+        }
+        if self.files.overlap(&buffer) {
+            self.files.check(&buffer, |span| self.records.outdate(span, &buffer))?;
+            self.check_copies(&buffer)?;
         }
         let record = self.records.of(&buffer, self.page);
         for (number, (bytes, out)) in content.chunks(CHUNK).zip(prints).enumerate() {
@@ -146,7 +154,7 @@ impl Tracker {
         for span in pages.without(self.unwritten()) {
             self.records.outdate(&span, &span);
             let protected = self.linux.protect(&span).or_else(|_| {
-                self.register_mappings(&span, &span)?;
+                self.register_mappings(&span, &span, Mapping::is_own)?;
                 self.linux.protect(&span)
             });
             if protected.is_err() {
@@ -156,12 +164,32 @@ impl Tracker {
         self.watched = pages;
     }
 
+    /// A written page that is discarded gets the content of its file again, and keeps its protection.
+    fn check_copies(&mut self, buffer: &Span) -> io::Result<()> {
+        let record = self.records.of(buffer, self.page);
+        if record.copied.is_empty() && record.chunks.iter().all(|it| it.is_current) {
+            return Ok(());
+        }
+        let now = self.linux.scan(&record.pages, linux::COPIED)?;
+        for old in std::mem::replace(&mut record.copied, now.clone()) {
+            if now
+                .get(now.partition_point(|it| it.end < old.end))
+                .is_none_or(|it| it.start > old.start)
+            {
+                self.records.outdate(&old, buffer);
+            }
+        }
+        Ok(())
+    }
+
     /// Some versions of Linux leave the marks of protection on pages that have moved, and these count again from now on.
-    fn register_mappings(&mut self, span: &Span, kept: &Span) -> io::Result<()> {
-        self.linux.register(span, |whole| {
+    fn register_mappings(&mut self, span: &Span, kept: &Span, suits: fn(&Mapping) -> bool) -> io::Result<()> {
+        let (whole, mappings) = self.linux.register(span, suits, |whole| {
             self.records.outdate(whole, kept);
             self.watched.remove(whole);
-        })
+        })?;
+        self.files.replace(&whole, mappings);
+        Ok(())
     }
 
     fn register(&mut self, buffer: &Span, written: &[Span]) -> io::Result<()> {
@@ -170,7 +198,7 @@ impl Tracker {
                 if self.runs < self.records.of(buffer, self.page).refused_until {
                     return Err(io::ErrorKind::Unsupported.into());
                 }
-                let registered = self.register_mappings(&new, buffer);
+                let registered = self.register_mappings(&new, buffer, Mapping::shows_writes);
                 let record = self.records.of(buffer, self.page);
                 record.had_huge_pages = false;
                 registered.inspect_err(|_| record.refused_until = self.runs + REFUSED_FOR)?;

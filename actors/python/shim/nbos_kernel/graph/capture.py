@@ -143,7 +143,7 @@ class Capture:
         # Callbacks and formatters run without being named: what hangs from places is always in reach.
         hot = () if session.places.quiet else session.places.hot(self._scope())
         names = session.groups.by_member if self._everything() else {*self._plan.names, *hot}
-        self._before |= session.groups.closure(names, reads)
+        self._before |= session.groups.closure(names, reads, () if self._everything() else self._plan.attributes)
         self._before_reads |= reads
         if not self._plan.everything and not reads.isdisjoint(DYNAMIC):
             self._plan.everything = True
@@ -436,7 +436,8 @@ class Capture:
         def add(members: Iterable[str], reason: str) -> None:
             reasons.update((member, reason) for member in members if member not in reasons)
 
-        add(groups.closure({*self._plan.names, *rebound, *gone}, reads), "the cell's code leads to it")
+        bound = {*rebound, *gone}
+        add(groups.closure(self._plan.names | bound, reads, self._plan.attributes - bound), "the cell's code leads to it")
         groups.unreached.difference_update(reasons)
         if self.narrow:
             return reasons

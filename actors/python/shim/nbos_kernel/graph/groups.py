@@ -28,6 +28,7 @@ CLASS_PREFIX = "@class:"
 NOTHING: Any = object()
 # The scanner tries refused variables again after so many runs of code.
 _RETRY = 32
+_GIVE_MODULES = ("modules", "import_module", "getmodule")
 _UNBINDS = frozenset({"STORE_NAME", "STORE_GLOBAL", "DELETE_NAME", "DELETE_GLOBAL"})
 
 
@@ -110,6 +111,8 @@ class Group:
     units: list[Unit | Column] = field(default_factory=list)
     # The number of objects that only their hooks could describe for the last seal.
     hooked: int = 0
+    # The parts that libraries can reach, and their seal (``holds``). This ends before a cell that names the group.
+    watched: tuple[list[Any], int] | None = None
     # See ``appendix``: the stream as it was sent, the numbers of the tokens in it, and the same group without its appendix.
     packed: Packed | None = None
     numbers: dict[int, int] = field(default_factory=dict)
@@ -135,7 +138,7 @@ class Group:
     def unsent(self) -> None:
         """Others do not have its content."""
         self.fingerprint, self.received, self.held, self.flat, self.seal, self.looked = b"unsent", None, NOTHING, None, None, -1
-        self.packed = self.core = self.routes = None
+        self.packed = self.core = self.routes = self.watched = None
 
     @property
     def islands(self) -> list[Island]:
@@ -235,26 +238,33 @@ class Groups:
         """The groups of these members, each once."""
         return {it.key: it for it in map(self.by_member.get, members) if it is not None}.values()
 
-    def closure(self, names: Iterable[str], reads: set[str]) -> set[str]:
+    def closure(self, names: Iterable[str], reads: set[str], attributes: Container[str] = ()) -> set[str]:
         """Members reachable from `names`: the rest of their groups, the classes of their objects, and what the
-        functions among them use. Every name that any of these functions uses is added to `reads`."""
+        functions among them use. Every name that any of these functions uses is added to `reads`.
+
+        An attribute, as those of the names in `attributes` are, counts only if the code may get the namespace as an object."""
         reached: set[str] = set()
-        work = [name for name in names if name in self.by_member]
-        while work:
-            member = work.pop()
-            if member in reached:
-                continue
-            group = self.by_member[member]
-            reached.update(group.members)
-            reads |= group.facts.reads
-            for other in (*group.facts.reads, *map(class_member, group.facts.classes), *group.facts.uses):
-                if other not in reached and other in self.by_member:
-                    work.append(other)
-        return reached
+        used = set(names)
+        work = [name for name in used if name in self.by_member and name not in attributes]
+        has_namespace = False
+        while True:
+            while work:
+                if (member := work.pop()) not in reached and (group := self.by_member.get(member)) is not None:
+                    facts = group.facts
+                    reached.update(group.members)
+                    reads |= facts.reads
+                    used |= facts.reads
+                    has_namespace |= (facts.by_name and object in facts.types) or ("__main__", "") in facts.calls or bool(facts.uses)
+                    work += (*facts.variables, *map(class_member, facts.classes), *facts.uses)
+            if has_namespace or not used.isdisjoint(_GIVE_MODULES):
+                work = [name for name in used - reached if name in self.by_member]
+            if not work:
+                return reached
 
     def loosen(self, members: Iterable[str], codes: Iterable[CodeType]) -> None:
         """This code is about to run and can reach these members. An object that it lets go has to end at once, as in any Python."""
         for group in self.of(members):
+            group.watched = None
             if group.pins and group.names and not group.stale_since:
                 BOOK.loosen(group.pins)
             elif (group.layouts or group.size >= PART_MIN) and (group.flat is not None or group.held is not NOTHING):

@@ -223,7 +223,7 @@ class Look:
             pin_search.note(session, group, payload)
             session.groups.repin(group)
         if packed is not None:
-            group.received = None  # others have this content now
+            group.received = group.watched = None  # others have this content now
             self._dirty.add(group.key)
             self._changed.append((group, _rank(values), packed))
         flat.note(group, values, payload)
@@ -473,6 +473,7 @@ class Look:
             seals.prepare(group, context.memo, before)
             unchanged = before is not None and before.same(group) and before.key not in self._dirty
             packed = None if unchanged else pack(payload, group.layouts, session.chunks)
+            group.watched = before.watched if before and unchanged else None
             if sent := packed or (before and before.packed):
                 appendix.prepare(group, context.memo, sent)
         except Exception as error:

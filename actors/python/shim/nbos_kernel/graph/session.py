@@ -164,6 +164,7 @@ class Session:
                     chosen.append(group)
                     classes |= own
                     ends += () if with_heap else facts.entries
+                    ends += (entry for it in group.islands for entry in it.entries)
         if chosen:
             values = (value for it in chosen for value in self.values(it).values())
             folding.fold_below(values, classes, ends + self.codec.singletons.of_any_class())

@@ -15,7 +15,7 @@ from types import CodeType
 from typing import Any
 
 from nbos_kernel.internal.objects import parsing
-from nbos_kernel.objects.bytecode import BY_DATA, code_names, code_stores
+from nbos_kernel.objects.bytecode import BY_DATA, code_names, code_stores, code_variables
 
 # Attributes and modules through which code reaches variables that it does not name.
 DYNAMIC = BY_DATA | frozenset(
@@ -47,6 +47,8 @@ class Plan:
     stores: set[str] = field(default_factory=set)
     texts: set[str] = field(default_factory=set)
     codes: list[CodeType] = field(default_factory=list)
+    # These of the names stand only after a dot.
+    attributes: set[str] = field(default_factory=set)
 
 
 def analyse(nodes: list[ast.stmt], transform: Any, plan: Plan) -> None:
@@ -55,7 +57,9 @@ def analyse(nodes: list[ast.stmt], transform: Any, plan: Plan) -> None:
     code = parsing.compiled(ast.Module(list(nodes), []))
     names: set[str] = set()
     code_names(code, names)
+    code_variables(code, variables := plan.names - plan.attributes)
     plan.names |= names
+    plan.attributes = plan.names - variables
     plan.codes.append(code)
     code_stores(code, plan.stores)
     if not names.isdisjoint(_BY_TEXT):

@@ -65,6 +65,7 @@ class Facts:
     def __init__(self) -> None:
         self.tokens: list[int] = []
         self.reads: set[str] = set()
+        self.variables: set[str] = set()  # the `reads` that are not only attributes
         self.classes: dict[str, type] = {}
         self.arrays: Counter[int] = Counter()  # arrays below, by the identity of the array that owns their memory
         self.stand_ins: list[Placeholder] = []
@@ -86,7 +87,7 @@ class Facts:
 
     def merge(self, other: Facts) -> None:
         self.tokens += other.tokens
-        self.reads |= other.reads
+        self.reads, self.variables = self.reads | other.reads, self.variables | other.variables
         self.classes |= other.classes
         self.arrays.update(other.arrays)  # `+=` would go through all earlier entries
         self.stand_ins += other.stand_ins

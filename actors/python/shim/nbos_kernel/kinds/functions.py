@@ -20,7 +20,7 @@ from nbos_kernel.internal.objects import exports
 from nbos_kernel.internal.objects.layouts import DESCRIBERS, Sort, likely_sort
 from nbos_kernel.kinds import instances
 from nbos_kernel.objects import codes, rebuild
-from nbos_kernel.objects.bytecode import code_names
+from nbos_kernel.objects.bytecode import code_names, code_variables
 from nbos_kernel.objects.classify import ATOMS, is_a, is_loose
 from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.kind import Call, Found, Kind, Sharing, Type, of_closure
@@ -51,6 +51,7 @@ class Function(Kind):
         names = func.__globals__
         if names is walker.namespace:
             code_names(func.__code__, walker.found.reads)
+            code_variables(func.__code__, walker.found.variables)
             walker.found.codes.append(func.__code__)
         elif cloudpickle.should_pickle_by_reference(func) or shown_as(func) is not None:
             return walker.calls(func.__module__, func.__name__)
@@ -236,6 +237,9 @@ class Builtin(Method):
     def walk(self, walker: Walker, function: Any) -> None:
         walker.calls(function.__module__, function.__name__)
         walker.push(*walker.keep(self.children(function)))
+
+    def state(self, function: Any, digest: Any) -> Any:
+        return (function.__name__, function.__self__) if type(function.__self__) in (list, dict, set) else None
 
     def digest(self, function: Any) -> Found:
         owner = function.__self__

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 import matplotlib
 
 from nbos_kernel.internal.kinds.attributes import Recent
+from nbos_kernel.internal.objects.layouts import SignedByAttributes
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.digests import attributes, hash_of
 from nbos_kernel.objects.kind import Call, Child, Found, Kind, Sharing, Type, full_name, known
@@ -44,7 +45,7 @@ _LOADED: dict[tuple[str, str], Any] = {}
 _RENDERERS: weakref.WeakValueDictionary[int, Any] = weakref.WeakValueDictionary()
 
 
-class Part(Kind):
+class Part(SignedByAttributes):
     """All figures refer to the same constants of matplotlib. If these joined them, each new figure would send all earlier ones again."""
 
     types: tuple[Type, ...] = tuple(f"matplotlib.{name}" for name in _PARTS)
@@ -59,9 +60,8 @@ class Part(Kind):
         own = vars(part)
         return *own.values(), *[it for it in gc.get_referents(part) if it is not own and it is not type(part)]
 
-    def state(self, part: Any, digest: Any) -> Any:
-        cls: Any = type(part)
-        return None if known(cls).reduce or cls.__module__[:11] != "matplotlib." else getattr(cls, "__getstate__", vars)(part)
+    def are_attributes_enough(self, cls: Any) -> bool:
+        return known(cls).reduce is None and str(cls.__module__).startswith("matplotlib.")
 
 
 class Styled(Part):
@@ -77,8 +77,8 @@ class Styled(Part):
         shared = {name: Call(table_or, places[id(it)], it) for name, it in reduced[2].items() if id(it) in places}
         return (*reduced[:2], {**reduced[2], **shared}, *reduced[3:]) if shared else reduced
 
-    def state(self, part: Any, digest: Any) -> Any:
-        return vars(part) if type(part).__module__[:11] == "matplotlib." else None
+    def are_attributes_enough(self, cls: Any) -> bool:
+        return str(cls.__module__).startswith("matplotlib.")
 
 
 class ColourMap(Styled):
@@ -98,8 +98,9 @@ class ColourMap(Styled):
         home = _homes(weakref.ref(pickler)).get(id(part))
         return super().reduce(pickler, part) if home is None else (map_or, (home, part.copy()))
 
-    def state(self, part: Any, digest: Any) -> Any:
+    def are_attributes_enough(self, cls: Any) -> bool:
         """Only the reduce value shows that a variable has come to name it."""
+        return False
 
 
 class Renderer(Kind):
@@ -249,6 +250,8 @@ class Callbacks(Kind):
 
 class Transform(Part):
     types = ("matplotlib.transforms.TransformNode",)
+    # A parent matters only while something else refers to it.
+    unsigned = "_parents"
 
     def children(self, transform: Any) -> Iterable[Any]:
         """The weak references to its parents are made anew by a load."""

@@ -142,9 +142,6 @@ class Scalar(Kind):
         plain = numpy.asarray(number)[()]
         return instances.instance, (cls, base, plain), (instances.attributes_of(number) or None, None), None, None, instances.set_of_base
 
-    def state(self, number: Any, digest: Callable[[Any], bytes]) -> Any:
-        return bytes(number.data) if type(number).__module__ == "numpy" and number.dtype.kind in "biufc" else None
-
     def digest(self, value: Any) -> Found:
         return f"{type(value).__name__} {value.dtype} {value.tobytes().hex() if not value.dtype.hasobject else value!r}", []
 

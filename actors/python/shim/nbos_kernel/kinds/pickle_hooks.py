@@ -165,7 +165,7 @@ def _is_native(name: str, value: Any, hooks: Hooks) -> bool:
     items = (value,) if type(value) not in _CONTAINERS else () if len(value) > _FEW else value.values() if type(value) is dict else value
     if hooks.frees and not hooks.pickles:
         return any(is_pointer(it) or _stays(it) for it in list(items) if type(it) not in ATOMS)
-    return any(map(_points, set(map(type, items)))) and any(map(is_pointer, list(items)))
+    return any(map(points, set(map(type, items)))) and any(map(is_pointer, list(items)))
 
 
 def has_pointer(attributes: dict[str, Any]) -> bool:
@@ -181,11 +181,11 @@ def is_by_address(table: Any) -> bool:
 
 def is_pointer(value: Any) -> bool:
     cls: Any = type(value)
-    return _points(cls) and (not issubclass(cls, _POINTERS) or bool(value))
+    return points(cls) and (not issubclass(cls, _POINTERS) or bool(value))
 
 
 @functools.lru_cache(maxsize=4096)
-def _points(cls: type) -> bool:
+def points(cls: type) -> bool:
     return issubclass(cls, _POINTERS) or cls.__name__ == "PyCapsule" or cls.__module__ == "_cffi_backend"
 
 

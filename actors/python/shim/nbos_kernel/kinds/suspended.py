@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.internal.kinds import generators
 from nbos_kernel.internal.objects.positions import Begun
-from nbos_kernel.objects.bytecode import code_names
+from nbos_kernel.objects.bytecode import code_names, code_variables
 from nbos_kernel.objects.classify import defines, referents
 from nbos_kernel.objects.kind import Call, Found, Kind, full_name, stays
 from nbos_kernel.objects.pins import Placeholder
@@ -52,7 +52,8 @@ class Suspended(Kind):
 
     def walk(self, walker: Walker, generator: Any) -> None:
         """Running it on changes what its frame holds, also where nothing of the frame is pickled."""
-        code_names(getattr(generator, _prefix(generator) + "_code"), walker.found.reads)
+        code_names(code := getattr(generator, _prefix(generator) + "_code"), walker.found.reads)
+        code_variables(code, walker.found.variables)
         if (copied := generators.frame_of(generator)) is not None:
             walker.calls(generator.gi_frame.f_globals["__name__"], generator.gi_code.co_name)
             return walker.push(*walker.keep(copied.variables), *copied.stack)

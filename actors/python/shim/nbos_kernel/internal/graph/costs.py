@@ -14,6 +14,7 @@ from nbos_kernel.wire.delta import Delta
 
 # The report has the costliest groups, and the first names of each.
 _ROWS, _NAMES = 8, 4
+_KEPT, _SHARES = "only the parts that a library can reach", "it may share an object with another variable"
 
 
 class Costs:
@@ -43,7 +44,7 @@ class Costs:
         self._total, self._rows = time.perf_counter_ns() - self._start, []
         inline = {group["key"]: group["size"] for group in delta.groups}
         for group in {it.key: it for it in filter(None, map(groups.by_member.get, self._nanoseconds)) if it.names}.values():
-            reason = next(filter(None, map(reasons.get, group.members)), "it may share an object with another variable")
+            reason = next(filter(None, map(reasons.get, group.members)), _KEPT if group.watched else _SHARES)
             took, sent = (sum(it[member] for member in group.members) for it in (self._nanoseconds, self._sent))
             self._rows.append((took, sent + inline.get(group.key, 0), group.names, reason + "; pickled in Python" * bool(group.facts.cuts)))
         if reason := next((why for it, why in reasons.items() if it.startswith(modules.PREFIX)), ""):

@@ -19,13 +19,10 @@ from typing import Any
 
 from nbos_kernel.graph.groups import CLASS_PREFIX, NOTHING, Group, is_class, is_variable
 from nbos_kernel.graph.session import Session
-from nbos_kernel.graph.walk import Facts, OwnRef
-from nbos_kernel.internal.graph import seals
-from nbos_kernel.internal.objects import layouts, scanner
-from nbos_kernel.internal.objects.layouts import Sort
+from nbos_kernel.graph.walk import Facts
+from nbos_kernel.internal.graph import reachable, seals
+from nbos_kernel.internal.objects import scanner
 from nbos_kernel.objects.classify import ATOMS, is_a
-from nbos_kernel.objects.kind import known
-from nbos_kernel.settings.holders import attributes
 from nbos_kernel.settings.modules import is_made_here
 from nbos_kernel.settings.places import is_place
 from nbos_kernel.settings.torch_options import neutral
@@ -33,10 +30,12 @@ from nbos_kernel.wire.chunks import Interrupted
 
 # Counting more references would take longer than most looks.
 _MOST = 1000
-# The scanner begins its count again for each new class.
-_MOST_CLASSES = 16
-# A count takes about as long as so many looks. A heap with more nodes has these looks first, because a cell may soon reach it again.
+# A group with fewer mutable objects is looked at as fast as its reachable parts would be.
+_MANY_TOKENS = 200
+# A count takes about as long as so many looks. A large heap has these first, because a cell may soon reach it again.
 _LOOKS_A_COUNT, _LARGE_HEAP = 3, 250_000
+# A group whose reachable parts have changed is counted again after so many looks.
+_COUNTS_AGAIN = 8
 # A look of so many seconds is not worth saving.
 _CHEAP = 0.001
 # Hooks write so many bytes in the time that the count of one object takes. One call of a hook takes as long as so many counts.
@@ -55,18 +54,6 @@ class Hold(enum.IntEnum):
     HELD = enum.auto()
 
 
-class Role(enum.IntEnum):
-    """The part of a class's instances in the scanner's count (``counts.rs``)."""
-
-    LEAF = 0
-    FROZEN = 1
-    # A weak reference can lead to it.
-    WATCHABLE = 2
-    MUTABLE = 3
-    # The instance can change, and refers to no other object.
-    OPAQUE = 4
-
-
 class Holds:
     def __init__(self, session: Session) -> None:
         self._session, self._groups = session, session.groups
@@ -83,11 +70,10 @@ class Holds:
         self._were_held: set[str] = set()
         # These members were looked at for foreign code alone, which earns them no second count.
         self._at_risk: set[str] = set()
-        # By key, an exposed group with its free objects, and its seal without their hooks.
-        self._watched: dict[str, tuple[weakref.ref[Group], set[int], int]] = {}
 
     def held(self, reached: Container[str]) -> set[str]:
         """The keys of the groups that any code may change. This is asked before the cell, because a library may let go after its call."""
+        self._at_risk = set()
         earlier, self._verdicts, named = self._verdicts, {}, None
         has_failed = not self._session.shell.last_execution_succeeded
         for key, group in list(self._groups.by_key.items()):
@@ -102,11 +88,10 @@ class Holds:
         """Foreign code has run. Gives the members that it may have changed."""
         reads = set[str]()
         members = self._groups.closure(self._exposed(), reads) - self._groups.unreached
-        for key, (watched, free, seal) in list(self._watched.items()):
-            if (group := self._groups.by_key.get(key)) is None or group is not watched():
-                del self._watched[key]
-            elif key in members and key not in reached and reads.isdisjoint(group.members) and self._seal(group, free) == seal:
-                members.difference_update(group.members)
+        for group in self._groups.of(members):
+            if group.watched and group.key not in reached and reads.isdisjoint(group.members):
+                if self._seal(group, group.watched[0]) == group.watched[1]:
+                    members.difference_update(group.members)
         self._at_risk = {it for it in members if it not in reached}
         return members
 
@@ -140,54 +125,34 @@ class Holds:
         return self._tokens.setdefault(group.key, (weakref.ref(group.facts), set()))[1]
 
     def clear(self, reached: set[str], *, is_first: bool) -> None:
-        """Foreign code is about to run. One count of a heap spares all further looks. `is_first` is false for a cell inside a cell."""
+        """Foreign code is about to run. After one count, only a group's reachable parts need a look. `is_first` is false inside a cell."""
         for group in self._groups.of(self._exposed() - reached):
-            is_due = self._looks[group.key] == (_LOOKS_A_COUNT if group.facts.nodes > _LARGE_HEAP else 0)
             self._looks[group.key] += 1
-            if is_due and group.facts.nodes and len(group.names) == len(group.members):
-                # The scanner begins with the last root. The oldest variable most likely has its items in the order of memory.
-                names = set(group.names)
-                if _is_explained([it for name, it in list(self._session.namespace.items())[::-1] if name in names], self._named()):
+            if self._looks[group.key] != _look_with_count(group):
+                continue
+            with suppress(Exception, scanner.Refused):  # a metaclass may refuse anything
+                parts = reachable.parts(self._session, group, self._named(), has_slow_hooks=_has_slow_hooks(group))
+                if not parts:
                     self._tokens.pop(group.key, None)
-                    continue
-            if is_due and is_first and (free := self._free(group)) and (seal := self._seal(group, free)) is not None:
-                self._watched[group.key] = weakref.ref(group), free, seal
+                elif is_first and (seal := self._seal(group, parts)) is not None:
+                    group.watched = parts, seal
 
-    def _seal(self, group: Group, free: set[int]) -> int | None:
+    def _seal(self, group: Group, parts: list[Any]) -> int | None:
         with suppress(Interrupted), neutral(), self._session.costs.of(group.members):
-            return seals.without_hooks(self._session, group, free)
+            return seals.of_parts(self._session, group, parts)
         return None
-
-    def _free(self, group: Group) -> set[int]:
-        """The objects that no library can reach, if their hooks are slow, as for a boosted model or many molecules. Those whose kind
-        knows more references than the collector are not among them, and neither is memory."""
-        facts = group.facts
-        spared = group.size // _BYTES_AN_OBJECT + group.hooked * _OBJECTS_A_HOOK
-        if spared < max(_MOST, len(facts.tokens), facts.nodes + facts.items) or facts.cuts or group.routes:
-            return set()
-        if len(group.names) < len(group.members) or not scanner.IS_LOADED:
-            return set()
-        objects, inner = _below(map(self._session.namespace.get, group.names), set(facts.tokens))
-        inner.update(map(id, self._named()))
-        held = [key for key in objects if _references(objects, key) - _OF_COUNT > inner[key] or _is_weakly_held(objects[key])]
-        free = objects.keys() - _below(map(objects.__getitem__, held), objects)[0].keys()
-        classes: set[Any] = {type(objects[key]) for key in free}
-        hooked = {cls for cls in classes - _OF_PYTHON if known(cls).children is None and not layouts.to_compare(cls).sort}
-        # An attribute that a library holds may be a pointer to the state.
-        shared = objects.keys() - free
-        return {key for key in free if type(objects[key]) in hooked and shared.isdisjoint(map(id, attributes(objects[key]).values()))}
 
     def doubt(self, members: Iterable[str]) -> None:
         """Code has run that could reach these members."""
         for group in self._groups.of(members):
             self._verdicts.pop(group.key, None)
-            if self._watched.pop(group.key, None) and group.key not in self._at_risk:
+            group.watched = None
+            if group.key not in self._at_risk or self._looks[group.key] > _COUNTS_AGAIN:
                 del self._looks[group.key]
 
-    def expose(self, names: set[str]) -> None:
-        """A cell with these names has run foreign code."""
-        reads = set(names)
-        for group in self._groups.of(self._groups.closure(names, reads)):
+    def expose(self, groups: Iterable[Group], reads: set[str]) -> None:
+        """A cell has run foreign code, and could reach these groups by these names."""
+        for group in groups:
             if group.facts.tokens:
                 self._tokens_of(group).update(*(it.tokens for it in group.behind(reads)))
             del self._looks[group.key]
@@ -253,46 +218,22 @@ class Holds:
         return objects, inner, own
 
 
-def _is_weakly_held(obj: Any) -> bool:
-    return bool(weakref.getweakrefcount(obj)) and any(type(it) is not OwnRef for it in weakref.getweakrefs(obj))
+def _look_with_count(group: Group) -> int | None:
+    """The number of the look that a count replaces, among those since a cell has named the group."""
+    facts = group.facts
+    if not scanner.IS_LOADED or len(group.names) < len(group.members):
+        return None
+    if facts.addresses and not _has_slow_hooks(group):
+        return None  # all tensors count as reachable
+    if facts.nodes + facts.items // 16 > _LARGE_HEAP:
+        return 1 + _LOOKS_A_COUNT
+    return 1 if facts.nodes or len(facts.tokens) > _MANY_TOKENS or _has_slow_hooks(group) else None
 
 
-def _below(roots: Iterable[Any], among: Container[int]) -> tuple[dict[int, Any], Counter[int]]:
-    """The objects to which the collector's references lead from the roots, and how many of those references each has."""
-    objects, work = dict[int, Any](), list(roots)
-    first = len(work)
-    for it in work:
-        # Containers in a heap are no tokens, nor is a dictionary that an instance has got since. A function would lead to its globals.
-        if id(it) not in objects and (id(it) in among or type(it) in _LINKS or type(it) in (dict, list)) and type(it) is not FunctionType:
-            objects[id(it)] = it
-            work += [part for part in gc.get_referents(it) if type(part) not in ATOMS]
-    return objects, Counter(map(id, work[first:]))
-
-
-def _is_explained(roots: list[Any], named: list[Any]) -> bool:
-    """Whether these are plain objects to which only they themselves and the named references lead."""
-    roles = dict.fromkeys(map(id, ATOMS), Role.LEAF) | {id(list): Role.MUTABLE, id(dict): Role.MUTABLE, id(tuple): Role.FROZEN}
-    with suppress(scanner.Refused, MemoryError):
-        for _ in range(_MOST_CLASSES):
-            found = scanner.call(b"unexplained", roots, named, list(roles), list(roles.values()), weakref.getweakrefcount)
-            if type(found) is int:
-                return found == 0
-            if issubclass(found, type) or (sort := layouts.to_copy(found).sort) is Sort.VALUE:
-                roles[id(found)] = Role.LEAF
-            elif Sort.INSTANCE <= sort <= Sort.ORDERED or layouts.is_all_python(found):
-                roles[id(found)] = Role.WATCHABLE
-            elif found is BuiltinFunctionType:
-                roles[id(found)] = Role.FROZEN
-            elif _is_opaque(found):
-                roles[id(found)] = Role.OPAQUE
-            else:
-                break
-    return False
-
-
-def _is_opaque(cls: Any) -> bool:
-    """Whether its kind describes an instance by its content, and knows of nothing that hangs from it."""
-    return known(cls).state is not None and known(cls).children is None and not (cls.__dictoffset__ or cls.__weakrefoffset__)
+def _has_slow_hooks(group: Group) -> bool:
+    """As a boosted model, or many molecules."""
+    spared = group.size // _BYTES_AN_OBJECT + group.hooked * _OBJECTS_A_HOOK
+    return spared >= max(_MOST, len(group.facts.tokens), group.facts.nodes + group.facts.items)
 
 
 def _references(objects: dict[Any, Any], key: Any) -> int:

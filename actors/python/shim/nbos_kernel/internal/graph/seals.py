@@ -6,10 +6,12 @@ reduce value, and the scanner goes on with that. Large memory counts by `Chunks.
 
 from __future__ import annotations
 
+import functools
 import gc
 import operator
 import pickle
-from collections.abc import Callable, Container, Iterable
+import weakref
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from itertools import chain
 from types import CellType, CodeType, FunctionType, GetSetDescriptorType, MemberDescriptorType
@@ -27,9 +29,11 @@ from nbos_kernel.internal.objects.heap import Unit, rules
 from nbos_kernel.internal.objects.panics import as_errors
 from nbos_kernel.kinds import classes, pickle_hooks
 from nbos_kernel.objects import rebuild
-from nbos_kernel.objects.classify import ATOMS, referents
+from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.kind import known
 from nbos_kernel.objects.pins import BOOK, Pin, PinKind
+from nbos_kernel.objects.singletons import Singletons
+from nbos_kernel.objects.survey import is_value
 from nbos_kernel.settings import modules
 from nbos_kernel.settings.modules import TRACKED
 from nbos_kernel.wire.chunks import Interrupted
@@ -43,6 +47,8 @@ _PER_OBJECT, _PER_TWIN, _PER_VALUE, _PER_BYTE = 4e-6, 2e-4, 1e-7, 1e-9
 _AT_REST = 64
 # Descriptions may make new objects that need descriptions, without an end.
 _ROUNDS = 200
+# The scanner reads 65,536 items in a stride. The seal of some parts may take so many strides, and more for many parts.
+_STRIDES, _PARTS_A_STRIDE = 8, 4096
 _HASHED = frozenset({str, int, bool, type(None), CodeType, GetSetDescriptorType, MemberDescriptorType})
 _HOLDERS = frozenset({tuple, dict, CellType, property, staticmethod, classmethod})
 # The scanner is faster for more references than these.
@@ -74,7 +80,9 @@ def suits_at_rest(session: Session, group: Group, *, had_seal: bool) -> bool:
     """A pickle has found the group unchanged. A seal makes each change dearer, so a smaller group gets one only then."""
     group.seals_in_vain |= had_seal and not session.chunks.distrusts
     is_simple = len(group.names) == len(group.members) and not (group.pins or group.facts.identities or group.facts.cuts)
-    return scanner.IS_LOADED and is_simple and len(group.facts.tokens) >= _AT_REST and not (group.seals_in_vain or session.chunks.copies)
+    # A seal reads all of a heap, whereas a scan skips the tables that were not written.
+    is_faster = _PER_OBJECT * (len(group.facts.tokens) - _AT_REST) >= scan_cost(group.facts)
+    return scanner.IS_LOADED and is_simple and is_faster and not (group.seals_in_vain or session.chunks.copies)
 
 
 def prepare(group: Group, memo: Any, before: Group | None) -> None:
@@ -162,18 +170,20 @@ def of_island(session: Session, island: Island, nans: frozenset[int]) -> int | N
     return _sign(_Describer(session, island.facts), lambda: {"": island.objects()}, nans, [], [])
 
 
-def without_hooks(session: Session, group: Group, free: Container[int]) -> int | None:
-    """The objects at these addresses count only by what they refer to, and not by their state in compiled code."""
-    if not _is_current(group):
-        return None
-    describer = _WithoutHooks(session, group.facts)
-    describer.free = free
-    return _sign(describer, lambda: session.values(group), map(id, chain.from_iterable(_values(group))), [], [])
+def of_parts(session: Session, group: Group, parts: list[Any]) -> int | None:
+    """The seal of some of the group's objects. None if they lead to so many others that a look at the group may be faster."""
+    strides = iter(range(_STRIDES + len(parts) // _PARTS_A_STRIDE))
+    describer = _OfParts(session, group.facts)
+    describer.parts, describer.after_stride = parts, lambda: _give_up() if next(strides, None) is None else None
+    return _sign(describer, lambda: {"": parts}, (), [], [])
 
 
 def _sign(describer: _Describer, read: Callable[[], dict[str, Any]], named: Iterable[int], *addresses: list[int]) -> int | None:
     codec, facts = describer.session.codec, describer.facts
-    how = rules(describer.layout, codec.singletons, [*codec.by_name, *named], codec.check or (lambda: None))
+    how = rules(describer.layout, codec.singletons, [*codec.by_name, *named], describer.after_stride)
+    if type(describer).layout is _Describer.layout:
+        # Each figure has the same hundred classes.
+        how[0] = codec.singletons.of_libraries.setdefault(_Describer, _Layouts(codec.singletons)).__getitem__
     # Only its reference count shows that an object is still private to a segment.
     counts = any(segment.ids for cut in facts.cuts.values() for segment in cut.segments)
     layouts.IN_THIS_SCAN.clear()
@@ -189,12 +199,21 @@ def _sign(describer: _Describer, read: Callable[[], dict[str, Any]], named: Iter
         layouts.IN_THIS_SCAN.clear()
 
 
+class _Layouts(dict[type, tuple[Any, ...]]):
+    def __init__(self, singletons: Singletons) -> None:
+        self._singletons = weakref.proxy(singletons)
+
+    def __missing__(self, cls: type) -> tuple[Any, ...]:
+        return self.setdefault(cls, layouts.to_sign(cls).for_scanner(cls, self._singletons.of_class(cls)))
+
+
 class _Describer(StatePickler):
     """Asks for reduce values, and writes nothing."""
 
     def __init__(self, session: Session, facts: Facts) -> None:
         super().__init__(Sink(), session.namespace, session.codec.singletons, facts)
         self.session, self.facts, self._rounds, self.hooked = session, facts, 0, 0
+        self.after_stride: Callable[[], None] = session.codec.check or (lambda: None)
 
     @as_errors
     def __call__(self, hidden: list[Any]) -> list[Any]:
@@ -212,8 +231,6 @@ class _Describer(StatePickler):
             self.session.codec.check()
         if cls is pickle.PickleBuffer or cls is bytearray:
             return self.session.chunks.digest(pickle.PickleBuffer(obj).raw())
-        if cls is slice:
-            return obj.start, obj.stop, obj.step
         if cls is FunctionType and TRACKED.of_globals(obj.__globals__) is not None:
             # The hash tells new code from a dead one at the same address.
             code = id(obj.__globals__), id(obj.__code__), hash(obj.__code__)
@@ -223,6 +240,8 @@ class _Describer(StatePickler):
             return state
         if cls in ATOMS and kind.reduce is None:
             return pickle.dumps(obj, 5)
+        if is_value(cls):
+            return obj.__reduce_ex__(5)
         self.hooked += kind.children is None
         reduced = self.reducer_override(obj)
         if type(reduced) is not tuple:
@@ -269,12 +288,20 @@ def _give_up() -> None:
     raise scanner.Refused
 
 
-class _WithoutHooks(_Describer):
-    free: Container[int]
+class _OfParts(_Describer):
+    parts: list[Any]
 
-    def describe(self, obj: Any) -> Any:
-        return referents(obj) if id(obj) in self.free else super().describe(obj)
+    @functools.cached_property
+    def _addresses(self) -> set[int]:
+        return set(map(id, self.parts))
+
+    @functools.cached_property
+    def _has_wrappers(self) -> bool:
+        classes: set[Any] = self.facts.types
+        return any(pickle_hooks.of(it) and not layouts.adds_fields(it, object) for it in classes)
 
     def pinned(self, obj: Any, why: str, kind: PinKind = "object") -> Pin:
-        """A hook leaves out such parts as pointers and locks."""
+        """A hook leaves out such objects as locks. But a part may be the handle through which the hook of a wrapper reads its state."""
+        if kind != "autograd" and self._has_wrappers and id(obj) in self._addresses:
+            raise scanner.Refused
         return Pin(str(id(obj)), "", "", "", kind=kind)

@@ -79,7 +79,7 @@ class Unnamed:
         self.of_callbacks |= {*self._callbacks(), *self.holds.held(reached)}
         names = {*self.of_callbacks, *self.in_texts(plan, reached)}
         self._names |= names
-        for group in self._groups.of(self._groups.closure(names | plan.names, names)):
+        for group in self._groups.of(self._groups.closure(names | plan.names, names, plan.attributes - names)):
             self.is_foreign |= bool(group.pins)
             self._has_modules |= bool(group.facts.uses)
             if group.held is NOTHING and not any(map(is_place, group.members)):
@@ -109,8 +109,9 @@ class Unnamed:
         if notice := callbacks.update(names, self._groups.owner):
             self._session.lost[callbacks.key] = notice
         named = plan.names | self._names
-        if self.is_foreign or callbacks.own or any(it.pins for it in self._groups.of(self._groups.closure(named, set()))):
-            self.holds.expose(named)
+        groups = self._groups.of(self._groups.closure(named, named, plan.attributes - self._names))
+        if self.is_foreign or callbacks.own or any(it.pins for it in groups):
+            self.holds.expose(groups, named)
 
     def _callbacks(self) -> set[str]:
         """The names in the notebook's functions that no variable holds."""

@@ -13,10 +13,10 @@ import struct
 import sys
 import weakref
 from collections.abc import Callable
-from types import FunctionType, GetSetDescriptorType, MemberDescriptorType, MethodDescriptorType, SimpleNamespace
+from types import CellType, FunctionType, GetSetDescriptorType, MemberDescriptorType, MethodDescriptorType, MethodType, SimpleNamespace
 from typing import Any, NamedTuple
 
-from nbos_kernel.compat import sets
+from nbos_kernel.compat import sets, values
 from nbos_kernel.internal.objects import members, packed
 from nbos_kernel.internal.objects.slot_hooks import HOOKS, only_pass_slots
 from nbos_kernel.objects.classify import defines, is_notebook_class
@@ -70,6 +70,19 @@ class WithoutHooks(Kind):
     """The `reduce` of such a kind copies just the attributes, so the scanner may do that in its place."""
 
 
+class SignedByAttributes(Kind):
+    """A seal may read the attributes of such a kind's objects in place of its `state`, which spares a call for each."""
+
+    # This attribute is left out.
+    unsigned: str | None = None
+
+    def are_attributes_enough(self, cls: Any) -> bool:
+        raise NotImplementedError
+
+    def state(self, x: Any, digest: Callable[[Any], bytes]) -> Any:
+        """The other objects need their reduce values."""
+
+
 class Described(Kind):
     """Such a kind has a `reduce`, and makes nodes as `DESCRIBERS` does. Its objects have no memory that others could share."""
 
@@ -104,8 +117,8 @@ class Layout(NamedTuple):
     can_share_attributes: bool = True
     # The instances are texts or numbers of this sort, with attributes.
     atom: Sort = Sort.OTHER
-    # This is its describer, or the `size` of a constant.
-    function: Describer = None
+    # This is its describer, or the `size` of a constant. A seal gets the fields of a value here, or an attribute to leave out.
+    function: Describer | str = None
 
     def for_scanner(self, cls: type, singletons: list[int]) -> tuple[Any, ...]:
         names = ["__dict__" if self.can_share_attributes else "", dict, *self.slots]
@@ -123,7 +136,22 @@ def to_compare(cls: Any) -> Layout:
 
 def to_sign(cls: Any) -> Layout:
     """As `to_compare`, and the scanner reads small arrays, texts and numbers too."""
+    if cls is MethodType or cls is CellType or cls is slice:
+        return Layout(Sort.FROZENSET)  # the scanner reads a set as its referents, and these have nothing else
+    if is_value(cls) and (fields := values.fields_of(cls)) is not None:
+        return Layout(Sort.CONSTANT, function=fields)
+    if isinstance(kind := getattr(known(cls).state, "__self__", None), SignedByAttributes) and kind.are_attributes_enough(cls):
+        return _by_size(cls)._replace(function=kind.unsigned)
     return _ARRAY if _is_array(cls) else _in_memory(cls)
+
+
+def is_collected(cls: type) -> bool:
+    return bool(cls.__flags__ & _HAVE_GC)
+
+
+def is_any_value(cls: Any) -> bool:
+    """A slice has a hash since Python 3.12, but may hold a list."""
+    return cls is not slice and (is_value(cls) or _is_value_of_a_library(cls))
 
 
 def _is_array(cls: Any) -> bool:
@@ -141,8 +169,12 @@ def _in_memory(cls: Any) -> Layout:
     if issubclass(cls, type):
         return Layout(Sort.VALUE)
     kind = known(cls)
+    return _OTHER if kind.children or kind.stays or kind.sharing is not Sharing.OBJECT else _by_size(cls)
+
+
+def _by_size(cls: Any) -> Layout:
     # An object with a `__del__` may keep its state in compiled code, behind a number.
-    if kind.children or kind.stays or kind.sharing is not Sharing.OBJECT or defines(cls, "__del__") or not cls.__flags__ & _HAVE_GC:
+    if defines(cls, "__del__") or not is_collected(cls):
         return _OTHER
     base, slots = cls, dict[str, Any]()
     while base not in _SORTS:
@@ -164,9 +196,9 @@ def to_copy(cls: Any, *, is_trusted: bool = False) -> Layout:
 
     A class that `is_trusted` counts as if it had passed its trial.
     """
-    if cls is slice:  # it has a hash since Python 3.12, but may hold a list
+    if cls is slice:
         return Layout(Sort.DESCRIBED, has_own_hash=True, function=(b"", (of_referents, cls)))
-    if is_value(cls) or _is_value_of_a_library(cls):
+    if is_any_value(cls):
         return Layout(_SORTS.get(cls, Sort.VALUE))
     if _is_array(cls):
         return _ARRAY._replace(function=DESCRIBERS.get(cls))

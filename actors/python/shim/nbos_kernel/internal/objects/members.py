@@ -31,3 +31,8 @@ def offset_of(slot: Any) -> int:
             if it.name in (None, name):
                 return it.offset if it.name and it.type == _OBJECT else 0
     return 0
+
+
+def has_buffer(cls: type) -> bool:
+    """Whether its instances lend their memory, by the slot ``bf_getbuffer``."""
+    return bool(_slot_of(id(cls), 1))
