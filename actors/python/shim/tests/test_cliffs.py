@@ -15,6 +15,12 @@ CASES = {
     "a cache": (CACHE.format("None"), *CALLS),
     "a full cache with types": (CACHE.format("4000, typed=True"), *CALLS),
     "a tuple from zip": ("x, y = zip(*[([n], n) for n in range(9000)])", "x[3].append(1); z = x; w = [x]", "x[:5], z is x is w[0]"),
+    "hundreds of long tables": (
+        "x = {n: dict.fromkeys(map(str, range(n, 2 * n)), n) for n in range(300)}",
+        "first = x[2]; first['a'] = x[3]",
+        "x[2], first is x[2], first['a'] is x[3], len(x[299])",
+    ),
+    "hundreds of long sets": ("x = [set(map(str, range(n))) for n in range(300)]", "x[9].add(len(x[9]))", "list(x[9]), list(x[299])[:9]"),
     "a frozen set": ("x = frozenset((n, n) for n in range(9000))", "z = x", "list(x)[:9], z is x"),
     "objects with their own methods": (
         "class N:\n  def __init__(s, n): s.n, s.call = n, s.get\n  def get(s): return s.n\nx = list(map(N, range(9000)))",

@@ -28,7 +28,7 @@ from nbos_kernel.objects.kind import Known, Sharing, known
 from nbos_kernel.objects.pins import Placeholder
 from nbos_kernel.objects.segments import TABLES, AsLoaded, Cut, Cutter
 from nbos_kernel.objects.singletons import Singletons
-from nbos_kernel.objects.survey import MANY
+from nbos_kernel.objects.survey import MANY, is_large
 from nbos_kernel.settings.modules import PREFIX as MODULE_PREFIX
 from nbos_kernel.settings.modules import contents_of
 
@@ -321,6 +321,7 @@ class Walker:
                 facts.types.add(cls)
                 kind = known(cls)
                 if kind.sharing is _NOTHING:
+                    run += kind.is_value
                     continue
                 if kind.forms_islands and self._may_enter and self.put_off is not None:
                     self.put_off.setdefault(id(obj), (obj, []))[1].append(self._member)
@@ -329,7 +330,7 @@ class Walker:
                 # A graph of small objects has no large container. It shows by a long run of mostly plain ones.
                 sort = likely_sort(cls)
                 run = run + 1 if sort else run if id(obj) in self._seen or id(obj) in frozen else max(0, min(run, MANY) - _ODD)
-                if sort >= _INSTANCE and (run >= MANY or (container or cls in TABLES) and len(obj) >= MANY) and self._enters(obj):
+                if sort >= _INSTANCE and (run >= MANY or (container or cls in TABLES) and is_large(obj)) and self._enters(obj):
                     continue
                 if sort is _DESCRIBED and (tree := described(cls)) is not None and tree.is_entry(obj) and self._enters(obj):
                     continue

@@ -9,6 +9,7 @@ The items are taken apart level by level, with functions that loop in C.
 
 from __future__ import annotations
 
+import collections
 import copyreg
 import datetime
 import decimal
@@ -41,6 +42,9 @@ _VALUES = frozenset(
 )
 _TEXTS = frozenset({str, bytes})
 _CONTAINERS = frozenset({dict, list, tuple, set, frozenset, bytearray})
+_NESTED = frozenset(map(id, (dict, list, tuple, set, frozenset, collections.Counter, collections.defaultdict)))
+# About so many items tell whether the second level of a container has `_MANY_BELOW`.
+_SAMPLE, _MANY_BELOW = 16, 20_000
 # Instances of a class with one of these are more than their attributes, or run code when they are pickled, loaded or freed.
 _SPECIAL = frozenset(
     "__reduce__ __reduce_ex__ __getstate__ __setstate__ __getnewargs__ __getnewargs_ex__ __new__ __getattr__ __getattribute__ "
@@ -62,6 +66,14 @@ def is_value(cls: type) -> bool:
     numpy: Any = sys.modules.get("numpy") if cls.__module__ == "numpy" else None
     # A row of a structured array is the one scalar that is a view.
     return cls in _VALUES or (numpy is not None and issubclass(cls, numpy.generic) and not issubclass(cls, numpy.void))
+
+
+def is_large(container: Any) -> bool:
+    """Whether one of Python's containers has many items, or some dozens of long containers, as documents with their words are."""
+    if not _SAMPLE < (length := len(container)) < MANY:
+        return length >= MANY
+    items = list(container.values() if isinstance(container, dict) else container)[:: length // _SAMPLE]
+    return length * sum(len(it) for it in items if id(type(it)) in _NESTED) >= _MANY_BELOW * len(items) > 0
 
 
 def is_record(cls: type) -> bool:

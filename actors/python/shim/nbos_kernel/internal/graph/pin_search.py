@@ -85,7 +85,9 @@ class _Walker(Walker):
         """Goes through all that the walk has left out."""
 
         def layout(cls: type) -> layouts.Layout:
-            return layouts.Layout(layouts.Sort.OTHER) if id(cls) in pinned_classes else layouts.to_copy(cls)
+            if id(cls) in pinned_classes:
+                return layouts.Layout(layouts.Sort.OTHER)
+            return layouts.Layout(layouts.Sort.VALUE) if cls in layouts.CONSTANTS else layouts.to_copy(cls)
 
         if self._entries:
             how = rules(layout, self._singletons, self._by_name, lambda: None)
