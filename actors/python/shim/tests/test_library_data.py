@@ -9,9 +9,10 @@ import array, io, itertools, numpy, pandas, queue
 WEIGHTS, TABLE, JOBS = numpy.zeros((2, 2)), pandas.DataFrame({"a": [1, 2]}), queue.Queue()
 _same, _log, _bytes, _numbers = WEIGHTS, io.StringIO(), bytearray(1), array.array("i")
 _colours, _names = itertools.cycle(["red", "red", "blue"]), iter(list("abcdefgh"))
+_pairs, _back = iter(dict.fromkeys("abcdefgh").items()), reversed("abcdefgh")
 def work():
     _same[0, 1] += 1; _log.write("a"); _bytes.append(1); _numbers.append(2)
-    return next(_colours), next(_colours), next(_names)
+    return next(_colours), next(_colours), next(_names), next(_pairs), next(_back)
 def show(): return WEIGHTS, _same is WEIGHTS, TABLE.to_dict(), list(JOBS.queue), _log.getvalue(), _bytes, _numbers
 """
 

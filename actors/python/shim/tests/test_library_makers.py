@@ -34,6 +34,20 @@ class Once(type):
         if cls not in cls._made: cls._made[cls] = super().__call__()
         return cls._made[cls]
 class Registry(Config, metaclass=Once): pass
+def once(cls):
+    made = {}
+    def get():
+        if cls not in made: made[cls] = cls()
+        return made[cls]
+    return get
+def lazy(cls):
+    it = None
+    def get():
+        nonlocal it
+        if it is None: it = cls()
+        return it
+    return get
+tabled, enclosed = once(Config), lazy(Config)
 class App:
     _late = None
     @functools.cached_property
@@ -54,6 +68,7 @@ def worker():
     return _worker
 """
 WAYS = [f"lib.{it}" for it in ("settings()", "config()", "named('k')", "local()", "Single()", "Registry()", "app.first", "app.late")]
+WAYS += "lib.tabled()", "lib.enclosed()"
 ASKING = f"[vars(it) for it in ({', '.join(WAYS)})]"
 
 

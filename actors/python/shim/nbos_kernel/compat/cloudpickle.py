@@ -33,11 +33,22 @@ lookup_class_or_track = cloudpickle._lookup_class_or_track
 lookup_module_and_qualname = cloudpickle._lookup_module_and_qualname
 
 
-# The globals that libraries have added for cells, with their modules. A class or function of such a name travels by value.
+# The globals and methods that libraries have set for cells, with their modules. A class or function of such a name travels by value.
 MADE_LATE: set[tuple[str, str]] = set()
+# The functions that patches have replaced, by module and name. A wrapper often takes that name, under which other processes lack it.
+_REPLACED: dict[tuple[str, str], FunctionType] = {}
+
+
+def note_replaced(original: Any, holder: Any = None, name: Any = None) -> None:
+    if issubclass(type(holder), type):
+        MADE_LATE.add((str(holder.__module__), f"{holder.__qualname__}.{name}"))
+    if type(it := original.__func__ if type(original) in (classmethod, staticmethod) else original) is FunctionType:
+        _REPLACED.setdefault((str(it.__module__), it.__qualname__), it)
 
 
 def is_made_late(obj: Any) -> bool:
+    if _REPLACED and type(obj) is FunctionType and _REPLACED.get((str(obj.__module__), obj.__qualname__), obj).__code__ != obj.__code__:
+        return True
     if not MADE_LATE or not issubclass(type(obj), (type, FunctionType)):
         return False
     return (str(getattr(obj, "__module__", None)), obj.__qualname__.partition(".")[0]) in MADE_LATE

@@ -42,6 +42,7 @@ from nbos_kernel.internal.objects.catalog import Trait, libraries_with
 from nbos_kernel.objects.classify import ATOMS, is_loose, is_notebook_class, referents
 from nbos_kernel.objects.kind import known
 from nbos_kernel.objects.survey import MANY
+from nbos_kernel.settings import patches
 from nbos_kernel.settings.comms import MEMBER as COMMS
 from nbos_kernel.settings.modules import PREFIX as MODULE_PREFIX
 from nbos_kernel.settings.modules import TRACKED, below_installation, is_made_here
@@ -216,6 +217,7 @@ class Search:
             if member.startswith(PLACE_PREFIX + "state:"):
                 # A value that the notebook has set in a library runs only in a cell that reaches that library.
                 runs = member.split(":")[2] in self._roots
+            runs = runs and not (member.startswith(patches.PREFIX) and patches.is_apart(value))
             if member.startswith(_SERVICES):
                 self._work += [(it, member.partition(":")[2]) for it in self._of_notebook(value)]
             elif runs and (member != _FIGURES or "matplotlib" in self._roots):

@@ -73,7 +73,7 @@ class Session:
         self.ambient += [self.callbacks, self.descriptors]
         patches = Patches(self.namespace)
         self.libraries = LibraryState(shell, self.why_it_stays, lambda: self.groups.owner, self._with_pins, lambda: self.chunks.check())
-        self.libraries.listen()
+        self.libraries.listen(patches)
         of_libraries = [*libraries(), KerasSeed(), JaxTrees(self.libraries), self.libraries]
         self.places = Places([Modules(), patches, Tables(patches), Logging(), *registries(), *of_libraries, Pyplot()])
         # The environment and sys.path are changes already; everything else is sent once, so that replicas start alike.

@@ -25,6 +25,7 @@ from nbos_kernel.objects.classify import ATOMS, is_a, is_loose
 from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.kind import Call, Found, Kind, Sharing, Type, of_closure
 from nbos_kernel.objects.originals import ORIGINALS
+from nbos_kernel.objects.singletons import REPLACED
 from nbos_kernel.objects.survey import MANY
 from nbos_kernel.settings import modules
 from nbos_kernel.settings.modules import TRACKED
@@ -177,7 +178,7 @@ def shown_as(func: types.FunctionType) -> tuple[str, str] | None:
     path = _decorated(name, len(func.__globals__)).get(id(func))
     if path is None:
         return exports.find(func, name)
-    if (name, path.partition(".")[0]) in cloudpickle.MADE_LATE:
+    if (name, path) in REPLACED or not cloudpickle.MADE_LATE.isdisjoint([(name, path), (name, path.partition(".")[0])]):
         return None
     try:
         return (name, path) if ORIGINALS.get(name, path) is func else None

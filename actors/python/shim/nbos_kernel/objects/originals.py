@@ -10,6 +10,7 @@ import importlib
 import sys
 from typing import Any
 
+from nbos_kernel.compat import cloudpickle
 from nbos_kernel.stored import stored
 
 MISSING = object()
@@ -31,6 +32,7 @@ class Originals:
         if (module, path) not in self._saved:
             self._saved[module, path] = value
             if value is not MISSING:
+                cloudpickle.note_replaced(value)
                 self.names[id(value)] = (module, path)
 
     def drop(self, module: str, path: str) -> Any:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import collections
 import contextvars
+import functools
 import inspect
 import os
 import pickle
@@ -38,6 +39,7 @@ from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.objects.singletons import REPLACED
 from nbos_kernel.settings import holders, watches
 from nbos_kernel.settings.holders import ATTRIBUTE, CONTENT, ITEM, Path
+from nbos_kernel.settings.patches import Patches
 from nbos_kernel.settings.places import PLACE_PREFIX, Scope
 from nbos_kernel.settings.setting import Setting
 from nbos_kernel.settings.watches import PROPERTY, SETTER
@@ -79,6 +81,7 @@ class _Place:
     is_counter: bool = False
 
     def __post_init__(self) -> None:
+        cloudpickle.note_replaced(self.original, self.holder, self.key)
         if self.how == ATTRIBUTE and verdicts.is_new_global(self.holder, self.original):
             cloudpickle.MADE_LATE.add((self.path[0], self.key))
 
@@ -124,8 +127,8 @@ class LibraryState(Setting):
 
     # Around a cell.
 
-    def listen(self) -> None:
-        self._observer.listen(self._shell)
+    def listen(self, patches: Patches | None = None) -> None:
+        self._observer.listen(self._shell, patches)
 
     def tell(self, widen: Callable[[Scope, bool], None], held_by: Callable[[str], Held]) -> None:
         self._observer.widen, self._observer.held_by = widen, held_by
@@ -166,6 +169,9 @@ class LibraryState(Setting):
             self._share(observer.aliases.new.pop())
         while observer.unread:
             self.stay(*observer.unread.popitem())
+        why_not = functools.partial(self._why_it_stays, verdict=Verdict.MEANT, has_key=True)
+        for library, why in observer.set_ups.hand_over(observer.evidence, self.hold, why_not):
+            self.stay(library, why)
         judged: dict[str, dict[Any, tuple[Change, Verdict]]] = collections.defaultdict(dict)
         observer.late_tables.note(changes, is_new=True)
         changes = observer.late_tables.without_lazy(changes, observer.evidence, self._namespace)

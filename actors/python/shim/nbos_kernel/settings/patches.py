@@ -20,7 +20,7 @@ import operator
 import sys
 import time
 import types
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from nbos_kernel.internal.objects import parsing
@@ -34,6 +34,7 @@ from nbos_kernel.settings.places import PLACE_PREFIX, Scope, is_equal_constant
 from nbos_kernel.settings.setting import Setting
 
 PREFIX = PLACE_PREFIX + "patch:"
+_APART = "of a library"
 # Hooks: whatever replaces them counts. The last entry are the calls that set one; without any, every change counts.
 _HOOKS: tuple[tuple[str, str, frozenset[str]], ...] = (
     *(("sys", name, frozenset()) for name in ("excepthook", "unraisablehook", "breakpointhook", "stdout", "stderr", "stdin")),
@@ -71,6 +72,9 @@ class Patches(Setting):
         # By identity: the module or class, the names of its attributes and their values.
         self._base: dict[int, tuple[Any, tuple[str, ...], tuple[Any, ...]]] = {}
         self._now: dict[Key, tuple[Any, str]] = {}
+        # The patches that are nothing but code of a library, and the members of those that no cell needs to look at.
+        self._apart: dict[Key, Any] = {}
+        self._resting: set[str] = set()
         # The patches that this host cannot load stay in the session, for a host that can.
         self._unread: dict[str, Any] = {}
         self._hooks: dict[Key, Any] = {}
@@ -127,6 +131,8 @@ class Patches(Setting):
         self._note_new_modules()
         if scope.deep:
             self._sweep(scope)
+        self._apart = {key: it for key, it in self._apart.items() if key in self._now}
+        self._resting = {_member(key) for key in self._apart if is_apart(self._value(key))}
 
     def _sweep(self, scope: Scope) -> None:
         """Go on through all modules, for a moment if a request may wait: with large libraries there are a hundred thousand values."""
@@ -344,12 +350,42 @@ class Patches(Setting):
             else:
                 self._hooks[key] = value
 
+    def adopt(self, owner: Any, name: str, before: Any, *, is_shared: bool) -> Key | None:
+        """A library has made this patch. It `is_shared` if it holds something of the notebook. None if it is left as it is."""
+        key = key_of_attribute(owner, name)
+        if key is None or (key in self._now and key not in self._apart) or key in self._hooks or name in _NOISE:
+            return None
+        if ORIGINALS.back.get(id(value := vars(owner).get(name, MISSING)), (None, None))[1] == key:
+            return None  # the library has taken its patch back
+        ORIGINALS.save(*key, before)
+        self._now[key], self._apart[key] = (owner, name), MISSING if is_shared else value
+        self._resting.discard(_member(key))
+        self._note(owner)
+        return key
+
+    def disown(self, keys: Iterable[Key]) -> None:
+        for key in keys:
+            del self._now[key]
+            ORIGINALS.drop(*key)
+
     # As members.
 
     def members(self) -> dict[str, Any]:
-        now = {f"{PREFIX}{key[0]}:{key[1]}": _there(owner, name) for key, (owner, name) in self._now.items()}
+        now = {_member(key): self._value(key) for key in self._now}
         self._unread = {member: it for member, it in self._unread.items() if member not in now}
         return self._unread | now
+
+    def _value(self, key: Key) -> tuple[Any, ...]:
+        """Nothing, or one object, which may have a mark."""
+        owner, name = self._now[key]
+        value = vars(owner).get(name, MISSING)
+        return () if value is MISSING else (value, _APART) if self._apart.get(key, MISSING) is value else (value,)
+
+    def hot(self, member: str, scope: Scope) -> bool:
+        return member not in self._resting
+
+    def runs_unasked(self, member: str) -> bool:
+        return member not in self._resting
 
     def owns(self, member: str) -> bool:
         return member.startswith(PREFIX)
@@ -368,6 +404,11 @@ class Patches(Setting):
         muted = ORIGINALS.muted if owner is sys else {}
         ORIGINALS.save(module, path, muted[name] if name in muted else vars(owner).get(name, MISSING))
         self._now[module, path] = (owner, name)
+        if is_apart(value):
+            self._apart[module, path] = value[0]
+        else:
+            self._apart.pop((module, path), None)
+        self._resting.discard(member)
         self._put(owner, name, value[0] if value else MISSING)
 
     def remove(self, member: str) -> None:
@@ -405,10 +446,13 @@ def _is_own(module: Any) -> bool:
     return type(module) is str and is_own_module(module, sys.modules.get(module))
 
 
-def _there(owner: Any, name: str) -> tuple[Any, ...]:
-    """What is there now: one object, or nothing."""
-    value = vars(owner).get(name, MISSING)
-    return () if value is MISSING else (value,)
+def is_apart(value: Any) -> bool:
+    """Whether the value of a member is nothing but code of a library, which is trusted like a patch that an import has made."""
+    return type(value) is tuple and value[1:] == (_APART,)
+
+
+def _member(key: Key) -> str:
+    return f"{PREFIX}{key[0]}:{key[1]}"
 
 
 def _set(owner: Any, name: str, value: Any) -> None:

@@ -82,25 +82,32 @@ class Places:
         """What was looked at was not captured."""
         self._captured.clear()
 
-    def _each(self, method: str, *args: Any) -> None:
+    def _each(self, method: str, *args: Any) -> list[Setting]:
+        """Gives the places that have failed."""
+        failed = []
         for place in self._places:
             try:
                 getattr(place, method)(*args)
-            except Exception:  # noqa: BLE001, S112 - objects of the notebook are asked in here
-                continue
+            except Exception:  # noqa: BLE001 - objects of the notebook are asked in here
+                failed.append(place)
+        return failed
+
+    def _as_before(self, place: Setting) -> dict[str, Any]:
+        return {member: value for member, value in self.now.items() if place.owns(member)}
 
     def look(self, scope: Scope) -> dict[str, Any]:
         """Read all places. A place that cannot be read stays as it was: it must not cost the variables."""
         now: dict[str, Any] = {}
+        # The look at one place may give members to an earlier one.
+        failed = self._each("look", scope)
         for place in self._places:
             try:
-                place.look(scope)
-                now.update(place.members())
+                now.update(self._as_before(place) if place in failed else place.members())
             except Exception:  # noqa: BLE001 - objects of the notebook are asked in here
-                now.update({member: value for member, value in self.now.items() if place.owns(member)})
+                now.update(self._as_before(place))
         self.now = now
         self._fixed = {member: value for member, value in now.items() if self._is_fixed(member, value)}
-        self.quiet = not any(member not in self._fixed and self._of(member).unasked for member in now)
+        self.quiet = not any(member not in self._fixed and self._of(member).runs_unasked(member) for member in now)
         return now
 
     def hot(self, scope: Scope) -> set[str]:

@@ -82,6 +82,9 @@ class Setting:
         """Whether any code may have used what is in this member: true for callbacks, which run without being named."""
         return True
 
+    def runs_unasked(self, member: str) -> bool:
+        return self.unasked
+
     def same(self, member: str, value: Any) -> bool:
         """True when the member, although a cell could reach it, is surely as it was at the last capture."""
         return False

@@ -22,7 +22,7 @@ from nbos_kernel.settings.watches import THIN
 # A call such as ``plt.show()`` also stores things on its way, but those belong to its process.
 _VERBS = frozenset({"set", "register", "deregister", "unregister", "enable", "disable"})
 # These functions have rules of their own.
-_RULED = frozenset(name for it in libraries() for name in it.calls)
+RULED = frozenset(name for it in libraries() for name in it.calls)
 # Python runs a file or a text through these functions, if not through an import.
 _RUNNERS = frozenset({"exec", "exec_module", "run_module", "run_path"})
 _CALLS = frozenset(it for name, it in dis.opmap.items() if name.startswith("CALL"))
@@ -33,7 +33,7 @@ _MOST_EVENTS = 20_000
 def _setters(piece: Piece) -> set[str]:
     """The functions of modules that the code uses, and that are named like setters."""
     own = {name: it.__name__ for name in piece.code.co_names if type(it := piece.space.get(name)) is FunctionType}
-    named = {it for it in piece.code.co_names if it not in _RULED and not _VERBS.isdisjoint(f"{it}_{own.get(it)}".split("_"))}
+    named = {it for it in piece.code.co_names if it not in RULED and not _VERBS.isdisjoint(f"{it}_{own.get(it)}".split("_"))}
     return {
         names[-1]
         for module, names, use, _ in (statements.chains(piece.code) if named else ())

@@ -148,6 +148,25 @@ class Census:
                 self._foreign |= {id(it): it for it in list(vars(module).values()) if type(it) in _TABLES}
             self._modules.add(name)
 
+    def extend_by_attributes(self, packages: Container[str]) -> None:
+        """In place of `extend`: notes only the new modules of these packages and their classes, and nothing below them."""
+        block, new = self._imported[""], sys.modules.keys() - self._modules
+        self._modules |= new
+        with collector.held():
+            for name in [it for it in new if str(it).partition(".")[0] in packages and type(sys.modules.get(it)) is ModuleType]:
+                if not is_own_module(name, module := sys.modules[name]) and (row := self._add(block, None, name, module)):
+                    for key, it in row.copy.items():
+                        if issubclass(type(it), type) and str(holders.attributes(it).get("__module__")).partition(".")[0] in packages:
+                            self._add(block, row, key, it)
+        _sign_new(block)
+
+    def _add(self, block: _Block, parent: Row | None, key: Any, it: Any) -> Row | None:
+        if id(it) in self.rows:
+            return None
+        live = vars(it) if parent is None else gc.get_referents(holders.attributes(it))[0]
+        block.rows.append(self.rows.setdefault(id(it), Row(parent, key, it, ATTRIBUTE, live, live.copy(), None, type(it))))
+        return block.rows[-1]
+
     def follow(self, change: Change, *, is_imported: bool = False) -> list[Row]:
         """Observes the new value of a place. Every process has a value that `is_imported`."""
         row, value = change.row, change.now
@@ -247,8 +266,7 @@ class Census:
                         if _has_state(value, name, has_closures) if cls is FunctionType else is_holder[cls] and _leads_on(name):
                             if id(value) not in known and (cls is not tuple or anchor):
                                 work.append((row, name, value, anchor, depth + 1))
-        block.lives += [row.live for row in rows[len(block.lives) :]]
-        block.signatures += _sign(block.lives[len(block.signatures) // 8 :])
+        _sign_new(block)
 
 
 class _Sorts(dict[type, bool]):
@@ -352,6 +370,11 @@ def _differences(row: Row) -> Iterator[Change]:
                 old, new = before.get(key, MISSING), now.get(key, MISSING)
                 if old is not new and not holders.is_same(row.how, old, new):
                     yield Change(path, row.holder, row.how, key, old, new, row)
+
+
+def _sign_new(block: _Block) -> None:
+    block.lives += [row.live for row in block.rows[len(block.lives) :]]
+    block.signatures += _sign(block.lives[len(block.signatures) // 8 :])
 
 
 def _sign(lives: list[Any]) -> bytes:

@@ -6,6 +6,7 @@ The content is a value that can be compared and sent. It is written in place, be
 from __future__ import annotations
 
 import array
+import collections
 import gc
 import io
 import itertools
@@ -90,10 +91,11 @@ _BYTES = Access(_is_small, bytes, _replace)
 _STREAM = Access(lambda it: it.tell() <= _MOST_BYTES, lambda it: it.__getstate__()[:-1], _write_stream)
 _ITERATOR = Access(lambda it: operator.length_hint(it) <= _MOST_ITEMS, operator.length_hint, _advance)
 _FRAME = Access(lambda it: it.size <= _MOST_ITEMS, pickle.dumps, lambda it, data: it.__setstate__(pickle.loads(data).__getstate__()))
+_ORDERED: tuple[Any, ...] = [], (), "", "ä", b"", range(0), (_TABLE := {0: 0}), _TABLE.values(), _TABLE.items(), collections.deque()
 _OF_PYTHON = {
     **dict.fromkeys(map(id, (bytearray, array.array)), _BYTES),
     **dict.fromkeys(map(id, (io.StringIO, io.BytesIO)), _STREAM),
-    **dict.fromkeys(map(id, map(type, (iter([]), iter(()), iter(""), iter("ä"), iter(range(0))))), _ITERATOR),
+    **dict.fromkeys(map(id, map(type, (*map(iter, _ORDERED), *map(reversed, _ORDERED)))), _ITERATOR),
     id(itertools.cycle): Access(lambda it: len(_seen_by(it)) <= _MOST_ITEMS, _position_in, _advance),
 }
 _ARRAY = Access(

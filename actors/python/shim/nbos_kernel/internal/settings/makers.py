@@ -23,7 +23,7 @@ _SHORT = 25
 # One search reads so many functions at most.
 _MOST = 40
 _LOOPS = frozenset(it for name, it in dis.opmap.items() if name in ("FOR_ITER", "JUMP_ABSOLUTE") or "BACKWARD" in name)
-_STORES = frozenset(dis.opmap[it] for it in ("STORE_GLOBAL", "STORE_ATTR", "STORE_SUBSCR"))
+_STORES = frozenset(dis.opmap[it] for it in ("STORE_GLOBAL", "STORE_ATTR", "STORE_SUBSCR", "STORE_DEREF"))
 
 
 def reached(pieces: list[Piece], is_observed: Callable[[Any], bool]) -> list[CodeType]:
@@ -75,9 +75,14 @@ def _fills(function: FunctionType, owner: Any) -> bool:
     owners = [it for it in (owner, *map(space.get, names)) if is_a(it, type) or (holders.is_holder(it) and not is_a(it, dict))]
     steps = statements.steps_of(code)
     read = {it.argval for it in steps if it.opname in ("LOAD_GLOBAL", "LOAD_ATTR", "LOAD_CONST") and type(it.argval) is str}
+    cells = {
+        name: holders.get(function, holders.CELL, at) for at, name in enumerate(code.co_freevars) if not verdicts.is_named_as_own(name)
+    }
     for it in steps:
+        if it.opname == "STORE_DEREF" and cells.get(it.argval, cells) is None:
+            return True
         if it.opname == "STORE_SUBSCR" or (it.opcode in dis.hasname and it.argval == "setdefault"):
-            values = [*map(space.get, names), *(_member(holder, name) for holder in owners for name in names)]
+            values = [*cells.values(), *map(space.get, names), *(_member(holder, name) for holder in owners for name in names)]
             if "globals" in names or any(is_a(value, dict) for value in values):
                 return True
         elif it.opname in ("STORE_GLOBAL", "STORE_ATTR") and it.argval in read:

@@ -25,11 +25,13 @@ from nbos_kernel.internal.settings.held_code import Held, HeldCode
 from nbos_kernel.internal.settings.late_tables import LateTables
 from nbos_kernel.internal.settings.own_code import OwnCode, Piece, copy_of
 from nbos_kernel.internal.settings.referred import Referred
+from nbos_kernel.internal.settings.set_ups import SetUps
 from nbos_kernel.internal.settings.verdicts import Evidence
 from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.objects.libraries import KNOWN, library_of
 from nbos_kernel.settings import holders, statements, watches
 from nbos_kernel.settings.modules import TRACKED, below_installation, is_made_here, is_own_module
+from nbos_kernel.settings.patches import Patches
 from nbos_kernel.settings.places import Scope
 
 # A watch comes with the globals of its code.
@@ -41,6 +43,7 @@ class Observer:
         self._namespace = namespace
         self.census, self.aliases, self._apart = Census(apart), Aliases(), apart
         self.referred, self.late_tables = Referred(self.census), LateTables(self.census.rows)
+        self.set_ups = SetUps(self._collect_midway)
         # The libraries that code of the notebook has named in this process, and those of the cell.
         self.used: set[str] = set()
         self._named: set[str] = set()
@@ -74,9 +77,9 @@ class Observer:
         # A loop may try the same import again and again.
         self._missing: set[str] = set()
 
-    def listen(self, shell: Any) -> None:
+    def listen(self, shell: Any, patches: Patches | None) -> None:
         """IPython has no event between two statements, and a cell often imports a library and sets its options."""
-        run = shell.run_code
+        run, self.set_ups.patches = shell.run_code, patches
 
         @functools.wraps(run)
         def run_code(code_obj: Any, *args: Any, **kwargs: Any) -> Any:
@@ -146,6 +149,7 @@ class Observer:
         pieces = self._users(pieces)
         if self.used:
             self.settle()
+            self.set_ups.expect(pieces)
             self._calls.expect_makers(makers.reached(pieces, lambda it: id(it) in self.census.rows))
             new = self._watches_of(pieces)
             # A library that is watched already may have the statement's own changes.
@@ -164,6 +168,7 @@ class Observer:
         if self._calls is not None:
             self._calls.pause()
             self._calls = None
+        seen = self.set_ups.ended()
         code, known, self.code, self._watches = self.code, self._watches, None, []
         glance, reached, self._glance, self._own = self._glance, self._own, Glance(), OwnCode(self._namespace)
         if code is not None:
@@ -179,7 +184,7 @@ class Observer:
             self.evidence.constants.update(it for it in statements.constants(part) if type(it) in (str, int, float) and it != "")
         if len(sys.modules) != self._modules:
             known = self._watches_of(self._users(codes.values()))
-        seen = self._collect({it.library for it, _ in known}) if known else []
+        seen += self._collect({it.library for it, _ in known}) if known else []
         for watch, space in known:
             own = [it for it in seen if it.library == watch.library]
             # Compiled code puts an object into a list to keep it alive for a registry of its own.
@@ -203,6 +208,7 @@ class Observer:
         if not self.used and not self._found:
             return []
         cell = self.evidence
+        cell.installed, self.set_ups.places = self.set_ups.places, set()
         cell.names |= scope.names
         cell.stores |= scope.stores
         values = [self._namespace[name] for name in cell.names if name in self._namespace]
@@ -240,6 +246,11 @@ class Observer:
         self._has_run &= libraries is not None
         return changes
 
+    def _collect_midway(self) -> list[Change]:
+        """As `_collect`, while more code may run."""
+        self._keep(changes := self.census.changes())
+        return changes
+
     def _keep(self, changes: Iterable[Change]) -> None:
         for change in changes:
             self._found[change.place] = self._found.get(change.place, change)._replace(now=change.now)
@@ -261,6 +272,7 @@ class Observer:
             self._begin_own_module()
             return
         self._importing, self._importer = (name, is_asked), id(frame.f_globals)
+        self.set_ups.before_import()
         if self._has_run and (is_asked or self.census.is_small(package)):
             self._collect(None if is_asked else {package})
 
@@ -290,6 +302,7 @@ class Observer:
         if self._has_run and not is_asked and self.census.is_small(package := name.partition(".")[0]):
             for change in self.census.changes({package}):
                 self.census.follow(change, is_imported=True)
+        pieces: list[Piece] = []
         if is_asked and not self._is_import and self.code is not None and name in sys.modules:
             self._follow(self.code)
             pieces = [it for it in self._own.pieces.values() if id(it.space) == self._importer]
@@ -306,6 +319,8 @@ class Observer:
             if self.used:
                 self._is_armed = self._has_run = True
                 self.settle()
+                self.set_ups.after_import()
+                self.set_ups.expect(pieces)
         if self._calls is not None:
             self._calls.resume()
 

@@ -60,6 +60,8 @@ class Evidence:
     codes: set[CodeType] = field(default_factory=set)
     # The identities of the values of its variables.
     objects: set[int] = field(default_factory=set)
+    # The places into which its set-up calls have put code.
+    installed: set[Any] = field(default_factory=set)
 
     def keywords(self) -> set[str]:
         """The attributes in which an object would keep the cell's keyword arguments."""
@@ -74,6 +76,12 @@ class Evidence:
 
 def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fresh: bool = False) -> Verdict:
     """`ends` tells the objects that the library had before. A place `is_fresh` if the cell has made its holder, too."""
+    verdict = _judge(change, cell, ends, is_fresh=is_fresh)
+    is_method = change.how == ATTRIBUTE and is_a(change.holder, type) and type(change.now) is FunctionType
+    return max(verdict, Verdict.GIVEN) if change.place in cell.installed and (verdict >= Verdict.ALONG or is_method) else verdict
+
+
+def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fresh: bool) -> Verdict:
     _, holder, how, key, before, now, _ = change
     if how == holders.STATE:
         # Without a seed, any state is as good as another. A fork must not draw the same names and keys as its origin.
@@ -124,6 +132,8 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     )
     if not (is_table or is_literal or is_switched) and (_OF_PROCESS.search(name) or type(now) not in ATOMS and _CACHE.search(name)):
         return Verdict.OWN
+    if how == CONTENT and _OF_PROCESS.search(name) and cell.names.isdisjoint(code.setters) and ATOMS.issuperset(map(type, now)):
+        return Verdict.OWN
     if _is_of_process(key) or _is_of_process(now) and not is_literal and not code.takers:
         return Verdict.OWN
     is_named = is_held or not cell.names.isdisjoint(above)
@@ -136,8 +146,9 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
         # A flag that is cleared on demand says that some work is done, as one that is set does.
         is_count = (type(now) in (int, float) or before is True and now is False) and not code.takers
         if is_count or is_new and not (code.takers and (is_literal or id(now) in cell.objects)):
-            return Verdict.ALONG if how == ITEM and cell.has(key) and not cell.names.isdisjoint(code.fillers) else Verdict.OWN
-    added = tuple(_added(before, now)) if how == CONTENT else now
+            is_asked = how == ITEM and cell.has(key) and (is_made_here(key) or not cell.names.isdisjoint(code.fillers))
+            return Verdict.ALONG if is_asked else Verdict.OWN
+    added = tuple(added_to(before, now)) if how == CONTENT else now
     parts = inside((key, added) if how == ITEM else added, lambda it: ends(it) or cell.has(it), _MOST_NEAR)
     is_given = any(map(cell.has, parts))
     if how == ATTRIBUTE and before is MISSING and not is_called and not is_fresh:
@@ -162,6 +173,8 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     if is_given or is_named or is_literal and not is_new or code.takers and not is_table:
         return Verdict.GIVEN
     if how == ITEM and type(key) is str and name[:1] != "_" and holders.is_holder(now) and library_of(now) and not callable(now):
+        return Verdict.LIKELY
+    if how == ITEM and type(key) is tuple and all(type(it) is str for it in key) and code.setters and not code.fillers:
         return Verdict.LIKELY
     # Modules that are imported on demand register their code, and a table with defaults gets empty entries.
     is_filled = any(map(callable, parts)) or type(now) in (dict, list, set) and not now or how == ITEM and type(key) is not str
@@ -245,7 +258,7 @@ def marks_as_done(change: Change, verdict: Verdict, filled: list[Change], cell: 
     near = [it for it in filled if it.path[0] == change.path[0]]
     if not near or verdict < Verdict.LIKELY:
         return False
-    gone = tuple(_added(now, before)) if how == CONTENT and before is not MISSING else before
+    gone = tuple(added_to(now, before)) if how == CONTENT and before is not MISSING else before
     if verdict is Verdict.LIKELY and any(type(it) is FunctionType for it in inside(gone, callable, _MOST_NEAR)):
         return True
     # Any other change may be an option. It is a mark only if nothing writes there but the code that fills.
@@ -254,7 +267,7 @@ def marks_as_done(change: Change, verdict: Verdict, filled: list[Change], cell: 
         return False
     codes = map(writers_of, near)
     fillers = {function for it in codes for function in (it.fillers | it.setters if verdict is Verdict.LIKELY else it.fillers)}
-    if now is MISSING or (how == CONTENT and not list(_added(before, now))):
+    if now is MISSING or (how == CONTENT and not list(added_to(before, now))):
         return not fillers.isdisjoint(code.users)
     return set() < code.setters | code.fillers <= fillers
 
@@ -323,7 +336,7 @@ def _writers(change: Change, rows: list[Row]) -> tuple[str, writers.Writers]:
     return name, writers.of(tuple(dict.fromkeys([change.path[0], *homes])), name, is_table=row is not rows[0])
 
 
-def _added(before: Any, now: Any) -> Iterator[Any]:
+def added_to(before: Any, now: Any) -> Iterator[Any]:
     known = set() if before is MISSING else set(map(id, before))
     return (it for it in now if id(it) not in known)
 
