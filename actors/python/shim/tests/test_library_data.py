@@ -48,3 +48,9 @@ def test_an_entry_of_a_weak_table_travels_with_its_key_and_ends_with_it(tmp_path
     both = "lib.labels(a, b)"
     later = ["a.size = 1", MOVE, both, "lib.label(a, 'new')", CRASH, both, "del b", "lib.labels(a)", MOVE, "lib.labels(a)"]
     check_beside_plain([with_library(tmp_path, WEAK), *making, MOVE, both, *later])
+
+
+@pytest.mark.heavy
+def test_a_listener_in_a_weak_table_of_classes_travels(tmp_path):
+    source = WEAK + "class Pool: pass\ndef _add(cls, it): _labels.setdefault(cls, []).append(it)\ndef listens(it): return _add(Pool, it)"
+    check_beside_plain([with_library(tmp_path, source), "@lib.listens\ndef f(): return 7", CRASH, "lib.labels(lib.Pool)[0][0][0]()"])

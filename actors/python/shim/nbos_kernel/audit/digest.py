@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from nbos_kernel.compat import stdlib
-from nbos_kernel.internal.kinds import hints
+from nbos_kernel.internal.kinds import hints, hook_calls
 from nbos_kernel.internal.objects import exports
 from nbos_kernel.kinds import instances
 from nbos_kernel.objects.classify import covers_attributes
@@ -210,7 +210,7 @@ class Digest:
         if kind.__reduce_ex__ is object.__reduce_ex__ and kind.__reduce__ is object.__reduce__ and not hasattr(kind, "__getstate__"):
             return f"opaque {_name(kind)}", []
         try:
-            reduced = obj.__reduce_ex__(4)
+            reduced = hook_calls.reduce_value(obj, 4)
         except Exception:  # noqa: BLE001 - most such objects have none
             return f"opaque {_name(kind)}", []
         if isinstance(reduced, str):

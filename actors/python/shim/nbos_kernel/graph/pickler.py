@@ -27,7 +27,7 @@ import nbos_kernel.extras  # noqa: F401 - its files say what is known of their k
 from nbos_kernel.compat import c_types, cloudpickle
 from nbos_kernel.graph.walk import Facts, Walker
 from nbos_kernel.internal.graph import overwrites
-from nbos_kernel.internal.kinds import additions, c_libraries, dictionaries, interned, unhooked  # noqa: F401 - the same
+from nbos_kernel.internal.kinds import additions, c_libraries, dictionaries, hook_calls, interned, unhooked  # noqa: F401 - the same
 from nbos_kernel.internal.kinds.identities import IDENTITIES, identity_of
 from nbos_kernel.internal.objects import exports, layouts, orders
 from nbos_kernel.internal.objects.heap import Heap
@@ -399,7 +399,7 @@ def _reduce_value(obj: Any) -> Any:
         state = instances.attributes_of(obj) or None
         filled = {name: it for name, it in instances.all_attributes(obj).items() if name in slots}
         return copyreg.__newobj__, arguments, (state, filled) if filled else state, items, pairs  # type: ignore[attr-defined]
-    return obj.__reduce_ex__(5)
+    return hook_calls.reduce_value(obj)
 
 
 def _hides_its_hooks(obj: Any) -> bool:

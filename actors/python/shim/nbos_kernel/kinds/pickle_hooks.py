@@ -17,15 +17,13 @@ import copyreg
 import ctypes
 import dis
 import functools
-import inspect
 import itertools
 import re
 from collections import Counter
 from collections.abc import Iterator
-from types import CodeType, FunctionType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from nbos_kernel.internal.kinds import constructors
+from nbos_kernel.internal.kinds import constructors, hook_calls
 from nbos_kernel.internal.objects import layouts
 from nbos_kernel.kinds import instances
 from nbos_kernel.objects import rebuild
@@ -198,7 +196,7 @@ def _stays(value: Any) -> bool:
 
 def _refuses(value: Any) -> bool:
     try:
-        value.__reduce_ex__(5)
+        hook_calls.reduce_value(value)
     except Exception:  # noqa: BLE001 - code of the library
         return True
     return False
@@ -235,7 +233,7 @@ def _is_given(name: str, attributes: dict[str, Any], state: Any, given: dict[int
 def _computed_by(cls: type, starts: tuple[str, ...]) -> frozenset[str]:
     """The attributes that these methods, and those that they call, set to something else than a constant or an empty container."""
     found: set[str] = set()
-    for code, steps in _methods(cls, starts):
+    for code, steps in hook_calls.methods(cls, starts):
         found.update(_not_constant(steps))
         if "setattr" in code.co_names or "__setattr__" in code.co_names:
             found.update(it for it in code.co_consts if type(it) is str)
@@ -245,27 +243,12 @@ def _computed_by(cls: type, starts: tuple[str, ...]) -> frozenset[str]:
 
 def resets(cls: type) -> bool:
     """Whether its ``__setstate__`` sets an attribute to a constant, or writes an entry that it names."""
-    for _, steps in _methods(cls, ("__setstate__",)):
+    for _, steps in hook_calls.methods(cls, ("__setstate__",)):
         if sum(it.opname == "STORE_ATTR" for it in steps) > len(list(_not_constant(steps))):
             return True
         if any(key.opname in _CONSTANTS and it.opname == "STORE_SUBSCR" for key, it in zip(steps, steps[1:])):
             return True
     return False
-
-
-def _methods(cls: type, starts: tuple[str, ...]) -> Iterator[tuple[CodeType, list[dis.Instruction]]]:
-    """These methods, and those that they call."""
-    work, seen = list(starts), set(starts)
-    while work:
-        name = work.pop()
-        for base in cls.__mro__:
-            method = vars(base).get(name)
-            method = method.fset if type(method) is property else getattr(method, "__func__", method)
-            if type(method) is FunctionType:
-                code = inspect.unwrap(method).__code__
-                yield code, [it for it in dis.get_instructions(code) if it.opname != "EXTENDED_ARG"]
-                work += [it for it in code.co_names if it not in seen]
-                seen.update(code.co_names)
 
 
 def _computed(cls: Any, make: Any) -> frozenset[str]:

@@ -17,6 +17,7 @@ from contextlib import suppress
 from types import FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any
 
+from nbos_kernel.internal.kinds import hook_calls
 from nbos_kernel.internal.objects import layouts
 from nbos_kernel.kinds import instances
 from nbos_kernel.objects import rebuild
@@ -165,7 +166,7 @@ def _same(a: Any, b: Any) -> bool:
 
 def _is_made_of(made: Any, arguments: tuple[Any, ...]) -> bool:
     with suppress(Exception):  # a new object may need its state for the answer
-        return _same(made.__reduce_ex__(5)[1], arguments)
+        return _same(hook_calls.reduce_value(made)[1], arguments)
     return True
 
 

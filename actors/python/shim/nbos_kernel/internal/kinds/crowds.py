@@ -14,6 +14,7 @@ from contextlib import contextmanager, suppress
 from types import BuiltinMethodType, CodeType, FunctionType, ModuleType
 from typing import Any
 
+from nbos_kernel.internal.kinds import hook_calls
 from nbos_kernel.internal.objects import layouts
 from nbos_kernel.internal.objects.heap import Scan
 from nbos_kernel.internal.objects.scanner import Refused
@@ -59,7 +60,7 @@ def find(walked: dict[type, list[Any]]) -> None:
 
 
 def _passes(sample: list[Any]) -> bool:
-    cls, answers = type(sample[0]), [it.__reduce_ex__(5) for it in sample]
+    cls, answers = type(sample[0]), list(map(hook_calls.reduce_value, sample))
     if any(type(it) is not tuple for it in answers) or any(it.__callback__ for obj in sample for it in weakref.getweakrefs(obj)):
         return False
     makers = [it for answer in answers for it in (answer[0], *answer[5:])]

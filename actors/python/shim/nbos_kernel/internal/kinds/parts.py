@@ -17,6 +17,7 @@ from contextlib import suppress
 from types import FunctionType, GetSetDescriptorType
 from typing import Any, cast
 
+from nbos_kernel.internal.kinds import hook_calls
 from nbos_kernel.internal.objects import layouts
 from nbos_kernel.kinds import instances, pickle_hooks
 from nbos_kernel.objects.kind import Call, known
@@ -121,7 +122,7 @@ def _has_compiled_setter(it: Any) -> bool:
 
 def _gives(obj: Any, other: Any) -> bool:
     """Whether the pickle of one object has the other, or a part of it."""
-    return any(it is other or owners(it, (other,)) for it in pickle_hooks.contents(obj.__reduce_ex__(5), _LEVELS))
+    return any(it is other or owners(it, (other,)) for it in pickle_hooks.contents(hook_calls.reduce_value(obj), _LEVELS))
 
 
 def _library(obj: Any) -> str | None:

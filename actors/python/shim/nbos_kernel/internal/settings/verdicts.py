@@ -113,8 +113,14 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
     name, code = _writers(change, rows)
     if type(holder) is weakref.WeakKeyDictionary:
         # Most weak tables are caches, or notes on the library's own objects.
-        is_set = id(key()) in cell.objects and not cell.names.isdisjoint((name, *code.setters)) and not Context.has_older_nodes
-        return Verdict.MEANT if is_set and not is_fresh else Verdict.OWN
+        is_set = id(key()) in cell.objects and not cell.names.isdisjoint((name, *code.setters))
+        # A list of the notebook's functions under a class has its listeners.
+        is_set |= (
+            is_a(key(), type)
+            and type(now) in (list, collections.deque)
+            and any(type(it) is FunctionType and is_made_here(it) for it in now)
+        )
+        return Verdict.MEANT if is_set and not is_fresh and not Context.has_older_nodes else Verdict.OWN
     if any(type(it.holder).__module__ == queue.__name__ for it in rows):
         # A queue that only the library uses has work for the threads of its process.
         return Verdict.OWN if cell.names.isdisjoint(above) or is_fresh else Verdict.MEANT

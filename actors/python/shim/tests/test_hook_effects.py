@@ -1,0 +1,62 @@
+"""A plain kernel calls no pickle hooks, so those that nbos calls must leave no trace."""
+
+import pytest
+from beside import CRASH, MOVE, check_beside_plain, with_library
+from moving import moving
+
+HOOKS = """
+import logging, sys, warnings
+class Deletes:
+    def __init__(self, part=None): self.first, self.part, self.last = 1, part or [2], 3
+    def __getstate__(self):
+        state = self.__dict__
+        del state["part"]
+        return state
+class Replaces(Deletes):
+    def __getstate__(self):
+        state = {"all": vars(self)}
+        state["all"]["part"] = None
+        return state
+    def __setstate__(self, state): vars(self).update(state["all"])
+class Fails(Deletes):
+    def __reduce__(self): raise TypeError(vars(self).pop("part"))
+class Closes:
+    file = None
+    def read(self):
+        self.file = self.file or open(__file__)
+        return self.file.seek(0)
+    def __getstate__(self):
+        self.file = self.file and self.file.close()
+        return self.__dict__
+class Speaks:
+    def __getstate__(self):
+        print("saving"); print("saving", file=sys.stderr); logging.warning("saving"); warnings.warn("saving")
+        logging.getLogger("lib").error("saving")
+        return {}
+"""
+
+
+@pytest.mark.parametrize("count", [1, pytest.param(1500, marks=pytest.mark.heavy)])
+def test_a_hook_that_edits_the_attributes_in_place_of_a_copy_damages_nothing(tmp_path, count):
+    making, asking = f"x = [it() for it in (lib.Deletes, lib.Replaces) * {count}]", "{(it.first, str(it.part)) for it in x}"
+    check_beside_plain([with_library(tmp_path, HOOKS), making, "[list(vars(it)) for it in x[:2]]", asking, MOVE, asking, CRASH, asking])
+
+
+def test_the_same_holds_for_the_notebook_s_hooks_and_for_one_that_fails(tmp_path):
+    with moving() as session:
+        session.run(with_library(tmp_path, HOOKS), HOOKS, "import socket; a, b = Deletes(socket.socket()), lib.Fails()")
+        assert session.run("type(a.part).__name__, b.part") == "('socket', [2])"
+
+
+def test_an_attribute_that_the_hook_sets_on_purpose_is_not_put_back(tmp_path):
+    check_beside_plain([with_library(tmp_path, HOOKS), "it = lib.Closes(); it.read()", "it.read()"])
+
+
+def test_a_hook_prints_logs_and_warns_only_when_the_notebook_calls_it(tmp_path):
+    with moving() as session:
+        session.run(with_library(tmp_path, HOOKS) + ", logging, pickle", "logging.getLogger('lib').addHandler(logging.FileHandler('log'))")
+        made = session.attempt("it = lib.Speaks()")
+        assert made.text == made.stderr == ""
+        assert session.run("logging.root.handlers, open('log').read()") == "([], '')"
+        called = session.attempt("pickle.dumps(it);")
+        assert called.text == "saving\n" and "WARNING:root:saving" in called.stderr
