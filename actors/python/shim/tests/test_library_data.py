@@ -54,3 +54,9 @@ def test_an_entry_of_a_weak_table_travels_with_its_key_and_ends_with_it(tmp_path
 def test_a_listener_in_a_weak_table_of_classes_travels(tmp_path):
     source = WEAK + "class Pool: pass\ndef _add(cls, it): _labels.setdefault(cls, []).append(it)\ndef listens(it): return _add(Pool, it)"
     check_beside_plain([with_library(tmp_path, source), "@lib.listens\ndef f(): return 7", CRASH, "lib.labels(lib.Pool)[0][0][0]()"])
+
+
+@pytest.mark.heavy
+def test_a_dtype_that_spells_out_the_machine_s_byte_order_pins_nothing(tmp_path):
+    source = "import numpy\nclass Header:\n    def __init__(self): self.dtype = numpy.dtype('f8').newbyteorder('<')"
+    check_beside_plain([with_library(tmp_path, source), "it = lib.Header()", MOVE, "it.dtype.str"])

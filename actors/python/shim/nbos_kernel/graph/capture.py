@@ -155,7 +155,7 @@ class Capture:
             _warn(*session.descriptors.prepare(self._plan.names | reads))
             session.places.before(self._scope())
             if self._unnamed.is_foreign or session.libraries.is_called():
-                self._unnamed.holds.clear(self._before, is_first=self._is_looked_at and not self.narrow)
+                self._unnamed.count(self._before, is_first=self._is_looked_at and not self.narrow)
         self._before |= CONSTANTS.before(self._plan.codes, self._before, session)
         if session.groups.unknown:
             session.learn_those(session.groups.by_member if session.groups.cost < LEARN and not self.narrow else self._before)

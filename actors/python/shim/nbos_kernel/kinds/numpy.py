@@ -180,6 +180,10 @@ class DType(Shown):
     def state(self, dtype: Any, digest: Callable[[Any], bytes]) -> Any:
         return dtype.str if dtype.kind in "mM" and dtype.metadata is None and dtype.fields is None else None
 
+    def digest(self, dtype: Any) -> Found:
+        """A reader of files may spell out the machine's own byte order, and numpy's pickle does not."""
+        return super().digest(dtype.newbyteorder("=") if dtype.isnative and dtype.byteorder in "<>" else dtype)
+
 
 class UFunc(Shown):
     """A ufunc of a library by its name, one that was made from a function by that function."""

@@ -87,6 +87,10 @@ class Unnamed:
                     names.update(*facts.calls, filter(None, map(library_of, facts.types)))
         return names
 
+    def count(self, reached: set[str], *, is_first: bool) -> None:
+        """Foreign code is about to run. A group to which a callback leads gets its look anyway."""
+        self.holds.clear(reached | self._groups.closure(self._names, set()), is_first=is_first)
+
     def widened(self, scope: Scope) -> Scope:
         """Any setter may also hide in the user's modules, which are read in part, behind an assigned attribute or a computed name."""
         return replace(scope, foreign=self.is_foreign or self._has_modules or bool(scope.stores) or "getattr" in scope.names)
