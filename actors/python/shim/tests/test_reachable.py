@@ -91,7 +91,7 @@ def test_a_watched_part_ends_with_its_variable(tmp_path):
     with moving() as session:
         session.run(with_library(tmp_path, LIBRARY), VECTORS, "lib.set_level(len(it))")
         assert "only the parts" in session.run("lib.notify()", "%nbos why")
-        assert session.run("it[0].resize(9); print(lib.weakref.ref(it.pop(1))())") == "None"
+        assert session.run("print(lib.weakref.ref(it.pop(1))())") == "None"
 
 
 def test_an_attribute_does_not_lead_to_the_variable_of_that_name(tmp_path):
