@@ -61,6 +61,12 @@ CASES = {
         "a[1] += 1",
         ARRAYS,
     ),
+    "arrays of texts": (
+        "import numpy as np; large = np.arange(30_000).astype(str); x = [np.array([n, 'a'], 'US'[n % 2]) for n in range(5000)]\n"
+        "x[1:5] = large[:2], large[[3]], np.array(['é'], '>U3'), np.array(['a'], np.dtype('S2', metadata={'notes': []}))",
+        "x[0][1] = x[1][0] = 'b'; x[4].dtype.metadata['notes'].append(1); kind = x[6].dtype",
+        "x[:7], large[:2], x[4].dtype.metadata, kind",
+    ),
     "the order of Fortran": (
         "import numpy as np; a = np.asfortranarray(np.arange(27_000.).reshape(-1, 3))\n"
         "x = [it for n in range(3000) for b in [a[n : n + 4].copy('F')] for it in (a[n : n + 4], b, b[1])]",
@@ -228,6 +234,17 @@ def test_a_pin_beside_the_items_of_a_large_cache_names_its_variable():
     with moving() as session:
         session.run(CACHE.format("None"), "import hashlib; x.sum = hashlib.md5()")
         assert session.pinned() == ["x"]
+
+
+@pytest.mark.parametrize("dtype, part", [("O,i4", lambda n: n), ("O,O", lambda n: slice(n, None)), ("O", lambda n: slice(n, n + 2))])
+def test_the_objects_of_an_array_are_read_once_for_all_its_views(monkeypatch, dtype, part):
+    from nbos_kernel.graph.walk import Walker
+    from nbos_kernel.objects.singletons import Singletons
+
+    whole, reads = pytest.importorskip("numpy").zeros(500, dtype), []
+    monkeypatch.setattr(walker := Walker({}, {}, Singletons(), {}), "elements", reads.append)
+    walker.variable("views", [whole[part(n)] for n in range(500)])
+    assert len(reads) == 1
 
 
 def test_a_cached_recursion_is_no_deeper_after_a_move():

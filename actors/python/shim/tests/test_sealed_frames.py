@@ -1,6 +1,7 @@
 """Many small frames have a seal, which each change to one of them has to break."""
 
 import pytest
+from beside import with_library
 from moving import moving
 
 MAKING = """
@@ -87,3 +88,16 @@ def test_each_new_value_breaks_a_seal():
             shown = session.run(f"x[0] = None; x[0] = {value}; print(repr(x[0]))")
             assert session.manifest.follow(session.there) == []
             assert session.there.execute("print(repr(x[0]))").text.strip() == shown
+
+
+def test_a_broken_seal_shows_before_slow_hooks_run(tmp_path):
+    library = (
+        "import io, os\nclass Slow(io.BytesIO):\n  def __reduce_ex__(self, _):\n"
+        f"    with open({str(calls := tmp_path / 'calls')!r}, 'a') as it: it.write('.')\n    return Slow, (self.getvalue(),)"
+    )
+    with moving() as session:
+        session.run(with_library(tmp_path, library), "x = [lib.Slow(), *(bytearray() for _ in range(900))]")
+        counts = []
+        for change in ("x[0].write(b'a');", "x.append(1)"):
+            counts.append(session.run(f"open({str(calls)!r}, 'w').close(); {change}") or len(calls.read_text()))
+        assert counts == [3, 2]

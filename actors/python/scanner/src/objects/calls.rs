@@ -73,6 +73,9 @@ pub(super) fn serve(request: Object) -> Result<Owned> {
             let numbers = scan.as_ref().map_or(&state.numbers, |scan| &scan.numbers);
             let mut fingerprint = Fingerprint::new(numbers, Reader::new(argument)?)?;
             fingerprint.counts = index(request.list_item(5)?)? != 0;
+            if request.list_len() > 8 {
+                fingerprint.trail = Some(request.list_item(8)?.hold());
+            }
             let (root, explain) = (request.list_item(2)?.hold(), request.list_item(3)?);
             let signature = fingerprint.of(root, explain, integers(request.list_item(4)?))?;
             let is_met = |it| fingerprint.place(it as usize).is_some();

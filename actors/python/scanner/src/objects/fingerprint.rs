@@ -19,6 +19,8 @@ pub(super) struct Fingerprint<'a> {
     numbers: &'a Numbers,
     /// The reference counts of mutable objects are part of the signature.
     pub counts: bool,
+    /// This list gets the signature so far before each call of the shim, which may then stop early.
+    pub trail: Option<Owned>,
     signature: u64,
     met: Vec<Owned>,
     places: Addresses,
@@ -34,6 +36,7 @@ impl<'a> Fingerprint<'a> {
             reader,
             numbers,
             counts: false,
+            trail: None,
             signature: 0,
             met: Vec::new(),
             places: Addresses::default(),
@@ -54,6 +57,9 @@ impl<'a> Fingerprint<'a> {
             let unread = std::mem::replace(&mut self.unread, Owned::list([])?);
             if unread.get().list_len() == 0 {
                 break;
+            }
+            if let Some(trail) = &self.trail {
+                trail.append(Owned::integer(self.signature as i64)?.get())?;
             }
             root = self.reader.call(explain, unread.get())?;
         }

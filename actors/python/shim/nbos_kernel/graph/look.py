@@ -269,7 +269,7 @@ class Look:
 
     def _seal_of(self, group: Group) -> int | None:
         try:
-            return seals.of(self._session, group, self._named_nans())
+            return seals.of(self._session, group, self._named_nans(), old=None if self._session.chunks.copies else group.seal)
         except Interrupted:
             if self._give_way:
                 raise

@@ -54,8 +54,8 @@ class Array(Kind):
                 walker.push(base)  # numpy leaves an array between only if it is of another class: it has attributes
         if lender is not None:
             walker.push(lender)
-        if root.dtype.hasobject and root.dtype.kind != "T" and not arrays.is_cut(walker, root):
-            walker.elements(arrays.elements_of(root))
+        if root.dtype.hasobject and root.dtype.kind != "T":
+            arrays.walk_elements(walker, root)
         if array.dtype.metadata:
             walker.push(array.dtype)
         if type(array) is not numpy.ndarray:

@@ -131,6 +131,13 @@ def is_cut(walker: Walker, root: Any) -> bool:
     return is_simple and walker.cuts(root, lambda *part: elements_in_order(root, *part))
 
 
+def walk_elements(walker: Walker, root: Any) -> None:
+    """Thousands of views may lead to one array of objects."""
+    if (mark := ("elements", id(root))) not in walker.passed and not is_cut(walker, root):
+        walker.passed.add(mark)
+        walker.elements(elements_of(walker.keep(root)))
+
+
 # What payloads call.
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy
 
-from nbos_kernel.internal.objects.layouts import DESCRIBERS
+from nbos_kernel.internal.objects.layouts import DESCRIBERS, of_referents
 from nbos_kernel.kinds import numpy_memory as arrays
 from nbos_kernel.objects.kind import known
 from nbos_kernel.objects.survey import MANY
@@ -50,7 +50,13 @@ def witnesses(array: Any) -> tuple[int, ...]:
     return (fields, _FIELDS, ctypes.c_size_t.from_address(fields + _AXES_AT).value, 16 * array.ndim) if array.ndim else (fields, _FIELDS)
 
 
+def _describe_dtype(dtype: Any) -> tuple[Any, ...]:
+    return (b"", (of_referents, numpy.dtype, dtype.str)) if dtype.metadata is None and dtype.fields is None else ()
+
+
 DESCRIBERS[numpy.ndarray] = describe
+# Each array of texts has a dtype of its own, which says their length.
+DESCRIBERS.update(dict.fromkeys((type(numpy.dtype(it)) for it in "US"), _describe_dtype))
 
 
 @stored("arrays.small_own")

@@ -62,7 +62,7 @@ def extend(session: Session, group: Group, new: list[str], current: set[str], na
     if not are_free or not lists.isdisjoint(core.facts.tokens) or not all(it in core.numbers for it in targets):
         return None
     has_native_parts = any(parts.relatives(it, namespace.values()) for it in aliases.values())
-    if has_native_parts or seals.of(session, core, nans, targets, lists) != core.seal:
+    if has_native_parts or seals.of(session, core, nans, targets, lists, old=core.seal) != core.seal:
         return None
     data = _pickled(aliases, {it: (core.numbers[it],) for it in targets})
     members, facts = in_order([*core.members, *aliases]), copy.copy(core.facts)

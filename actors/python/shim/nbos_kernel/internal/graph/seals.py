@@ -57,6 +57,11 @@ _LABELS = operator.attrgetter("__name__", "__qualname__")
 _OF_FUNCTION = operator.attrgetter(*"__name__ __qualname__ __module__ __doc__ __dict__ __defaults__ __kwdefaults__".split())
 
 
+class Seal(int):
+    # The signatures before each round of descriptions. Most changes show there, before the slow hooks have run.
+    trail: list[int]
+
+
 def is_worth(group: Group) -> bool:
     facts = group.facts
     if not scanner.IS_LOADED or group.travelling is None or any(pin.kind != "autograd" and not BOOK.is_own(pin) for pin in group.pins):
@@ -113,8 +118,13 @@ def is_of_module(group: Group) -> bool:
     return any(it.startswith(modules.PREFIX) for it in group.members) or any(it.__module__ != "__main__" for it in made)
 
 
-def of(session: Session, group: Group, nans: frozenset[int], inside: Iterable[int] = (), outside: Iterable[int] = ()) -> int | None:
-    """None if the scanner cannot tell, or unless the group has objects at all addresses `inside` and at none `outside`."""
+def of(
+    session: Session, group: Group, nans: frozenset[int], inside: Iterable[int] = (), outside: Iterable[int] = (), *, old: int | None = None
+) -> int | None:
+    """None if the scanner cannot tell, or unless the group has objects at all addresses `inside` and at none `outside`.
+
+    It may also be None as soon as it is sure to differ from `old`.
+    """
     if not _is_current(group):
         return None
     if not (inside or outside) and all(map(is_class, group.members)):
@@ -125,7 +135,7 @@ def of(session: Session, group: Group, nans: frozenset[int], inside: Iterable[in
     # The describer takes out each pin that it meets.
     own = _own_pins(group)
     describer = _WithPins(session, group, own) if own else _Describer(session, group.facts)
-    seal = _sign(describer, lambda: session.values(group), named, [*inside], [*outside])
+    seal = _sign(describer, lambda: session.values(group), named, [*inside], [*outside], old=old)
     group.hooked = describer.hooked
     return None if own else seal
 
@@ -167,7 +177,7 @@ def _of_code(made: Iterable[Any]) -> int | None:
 
 def of_island(session: Session, island: Island, nans: frozenset[int]) -> int | None:
     """The seal of its group ends at its entries."""
-    return _sign(_Describer(session, island.facts), lambda: {"": island.objects()}, nans, [], [])
+    return _sign(_Describer(session, island.facts), lambda: {"": island.objects()}, nans, [], [], old=island.seal)
 
 
 def of_parts(session: Session, group: Group, parts: list[Any]) -> int | None:
@@ -178,8 +188,8 @@ def of_parts(session: Session, group: Group, parts: list[Any]) -> int | None:
     return _sign(describer, lambda: {"": parts}, (), [], [])
 
 
-def _sign(describer: _Describer, read: Callable[[], dict[str, Any]], named: Iterable[int], *addresses: list[int]) -> int | None:
-    codec, facts = describer.session.codec, describer.facts
+def _sign(describer: _Describer, read: Callable[[], dict[str, Any]], named: Iterable[int], *addresses: list[int], old: int | None = None) -> int | None:
+    codec, facts, describer.old = describer.session.codec, describer.facts, old
     how = rules(describer.layout, codec.singletons, [*codec.by_name, *named], describer.after_stride)
     if type(describer).layout is _Describer.layout:
         # Each figure has the same hundred classes.
@@ -190,7 +200,9 @@ def _sign(describer: _Describer, read: Callable[[], dict[str, Any]], named: Iter
     try:
         values = read()
         values |= {member: (classes.skeleton(it), classes.state(it)) for member, it in values.items() if is_class(member)}
-        return int(scanner.call(b"fingerprint", how, values, describer, facts.tokens, counts, *addresses))
+        seal = Seal(scanner.call(b"fingerprint", how, values, describer, facts.tokens, counts, *addresses, describer.trail))
+        seal.trail = describer.trail
+        return seal
     except Interrupted:
         raise
     except (Exception, scanner.Refused):  # noqa: BLE001 - the look that follows deals with errors of libraries
@@ -212,13 +224,13 @@ class _Describer(StatePickler):
 
     def __init__(self, session: Session, facts: Facts) -> None:
         super().__init__(Sink(), session.namespace, session.codec.singletons, facts)
-        self.session, self.facts, self._rounds, self.hooked = session, facts, 0, 0
+        self.session, self.facts, self.trail, self.hooked = session, facts, list[int](), 0
+        self.old: int | None = None
         self.after_stride: Callable[[], None] = session.codec.check or (lambda: None)
 
     @as_errors
     def __call__(self, hidden: list[Any]) -> list[Any]:
-        self._rounds += 1
-        if self._rounds > _ROUNDS:
+        if len(self.trail) > _ROUNDS or (isinstance(self.old, Seal) and self.trail != self.old.trail[: len(self.trail)]):
             raise scanner.Refused
         return list(map(self.describe, hidden))
 
