@@ -87,3 +87,93 @@ def test_handlers_methods_and_bindings_travel_but_no_list_of_loaded_data(tmp_pat
     asking = "lib._readers['two'](1), (it := lib._readers[int]).T, +it, it.size(), lib._bindings, lib.word('es')"
     cells = "lib.enable()", "lib.parse('a b 1')", "lib.word('es')"
     check_beside_plain([with_library(tmp_path, LIBRARY), *cells, CRASH, asking, MOVE, asking])
+
+
+DEEP = """
+import copyreg, importlib.machinery, os, socket, sys
+from IPython.core.formatters import PlainTextFormatter
+from IPython.core.magic import Magics, line_magic, magics_class
+class Screen:
+    def __init__(self, width): self.width, self.process = width, str(os.getpid())
+_screens, _spare = {}, {}
+def _use(kind): _screens["main"] = Screen(len(kind))
+def screen():
+    if _screens.get("main") is None: _screens["main"] = Screen(0)
+    return _screens["main"]
+def spare():
+    if "spare" not in _spare: _spare["spare"] = Screen(0)
+    return _spare["spare"]
+def start(kind): _use(kind); spare()
+class Single(type):
+    _all = {}
+    def __call__(cls):
+        if cls not in cls._all: cls._all[cls] = super().__call__()
+        return cls._all[cls]
+class App(metaclass=Single):
+    def __init__(self): self.front = None
+    def attach(self, it): self.front = it
+class begin:
+    def __init__(self): App().attach(Screen(7))
+def pose(count=0):
+    sys.modules["other_name"] = sys.modules[__name__]
+    copyreg.pickle(Screen, lambda it: (int, (it.width,)))
+    for it in range(count): sys.modules[f"name{it}"] = sys.modules[__name__]
+@magics_class
+class Own(Magics):
+    @line_magic
+    def size(self, line): return screen().width if not line else _use(line)
+    @line_magic
+    def dial(self, line):
+        global LINE
+        LINE = line and socket.socket()
+LINE = None
+def load_ipython_extension(shell): shell.register_magics(Own)
+def frame(mark):
+    class Framed(PlainTextFormatter):
+        def __call__(self, it): return f"{mark}{it}"
+    get_ipython().display_formatter.formatters["text/plain"] = Framed()
+class Hook(importlib.machinery.SourceFileLoader):
+    @classmethod
+    def find_spec(cls, name, *_):
+        if name == "wave":
+            spec = importlib.machinery.PathFinder.find_spec(name)
+            spec.loader = cls(name, spec.origin)
+            return spec
+    def exec_module(self, module):
+        super().exec_module(module)
+        old = module.Wave_read.close
+        module.Wave_read.close = lambda it: old(it)
+def watch(): sys.meta_path.insert(0, Hook)
+"""
+EFFECTS = {
+    "an object in a private table": ("lib.start('wide')", "lib.screen().width, lib.spare().process == str(lib.os.getpid())"),
+    "a part of a single object": ("lib.begin();", "lib.App().front.width"),
+    "entries of known tables": ("lib.pose()", "import copy, other_name; other_name is lib, copy.copy(lib.Screen(3))"),
+    "a magic": ("del lib\n%load_ext lib\n%size wide", "%size"),
+    "a formatter": ("lib.frame('>')", "1 + 1"),
+}
+
+
+@pytest.mark.parametrize("call, asking", EFFECTS.values(), ids=list(EFFECTS))
+def test_an_effect_deep_inside_the_call_travels(tmp_path, call, asking):
+    check_beside_plain([with_library(tmp_path, DEEP), call, CRASH, asking, MOVE, asking])
+
+
+@pytest.mark.heavy
+def test_a_formatter_keeps_its_variable_and_can_be_put_back(tmp_path):
+    keeping = "table = get_ipython().display_formatter.formatters; old = table['text/plain']; marks = []; lib.frame(marks)"
+    cells = keeping, MOVE, "marks.append(1)", CRASH, "{2}", "table['text/plain'] = old", MOVE, "{2, 1}", CRASH, "{2, 1}"
+    check_beside_plain([with_library(tmp_path, DEEP), *cells])
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(
+    "cells, why", [(["lib.pose(60)"], "too much"), (["lib.watch()", "import wave"], "patched wave"), (["%dial up"], "LINE")]
+)
+def test_an_effect_that_stays_is_told_also_to_a_magic(tmp_path, cells, why):
+    with moving() as session:
+        session.run(with_library(tmp_path, DEEP), "%load_ext lib", *cells)
+        assert session.pinned() == ["lib.*"] and why in session.notices[0]
+        session.crash()
+        session.run("%size")
+        assert "ran without the state of lib" in session.notices[-1]

@@ -30,6 +30,7 @@ from nbos_kernel.internal.graph.constants import CONSTANTS
 from nbos_kernel.internal.kinds.identities import IDENTITIES
 from nbos_kernel.internal.objects.plugins import PLUGINS
 from nbos_kernel.internal.settings.held_code import Held
+from nbos_kernel.internal.settings.set_ups import libraries_of_magics
 from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.kind import Kind
 from nbos_kernel.objects.pins import BOOK, is_absent
@@ -228,9 +229,8 @@ class Capture:
 
     def _named(self) -> set[str]:
         """The names of the cell's code, and of the functions that it can call."""
-        reads: set[str] = set()
-        self._session.groups.closure(self._plan.names, reads)
-        return self._plan.names | reads
+        self._session.groups.closure(self._plan.names, reads := set[str]())
+        return reads.union(self._plan.names, *map(libraries_of_magics, self._plan.codes))
 
     def full_pass(self, *, trusts: bool = False) -> Delta:
         """Between cells: all that is not in the manifest, for whatever reason. With `trusts` it leaves out the large groups that the idle

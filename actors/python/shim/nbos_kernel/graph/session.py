@@ -255,6 +255,7 @@ class _Tags(dict[str, Any]):
         self._hold = hold
 
     def __missing__(self, tag: str) -> Any:
-        if not tag.startswith((HELD, REFERRED)):
-            raise KeyError(tag)
-        return self._hold(tag)
+        if tag.startswith((HELD, REFERRED)):
+            return self._hold(tag)
+        # Released versions also name the formatters that an extension has added.
+        return {f"formatter.{type(it).__name__}": it for it in self.get("formatters", {}).values()}[tag]

@@ -19,8 +19,10 @@ from IPython.core.hooks import CommandChainDispatcher
 from IPython.utils.strdispatch import StrDispatch
 
 from nbos_kernel.compat.traitlets import observers_of
+from nbos_kernel.internal.settings.verdicts import inside
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import is_a
+from nbos_kernel.objects.pins import Placeholder
 from nbos_kernel.settings.history import History
 from nbos_kernel.settings.modules import is_made_here
 from nbos_kernel.settings.places import CALLBACKS, Scope
@@ -125,13 +127,14 @@ class Formatters(Hook):
 
     def __init__(self, shell: Any) -> None:
         super().__init__(shell)
+        self._own = dict(shell.display_formatter.formatters)
         formatters = self._all()
         self._types = {name: dict(it.type_printers) for name, it in formatters.items()}
         self._deferred = {name: dict(it.deferred_printers) for name, it in formatters.items()}
 
     def _all(self) -> dict[str, Any]:
         formatter = self._shell.display_formatter
-        return {"": formatter.ipython_display_formatter, "mime": formatter.mimebundle_formatter, **formatter.formatters}
+        return {"": formatter.ipython_display_formatter, "mime": formatter.mimebundle_formatter, **formatter.formatters, **self._own}
 
     def read(self) -> tuple[Any, ...]:
         found = []
@@ -163,6 +166,28 @@ class Formatters(Hook):
             for key in [key for key in formatter.deferred_printers if key not in self._deferred.get(name, {})]:
                 del formatter.deferred_printers[key]
             formatter.deferred_printers.update(later)
+
+
+class _FormatterTable(Hook):
+    """The formatters that were added, replaced or taken out as a whole."""
+
+    key = CALLBACKS + "formatter_table"
+
+    def __init__(self, shell: Any) -> None:
+        super().__init__(shell)
+        self._start = dict(shell.display_formatter.formatters)
+
+    def read(self) -> tuple[Any, ...]:
+        now = self._shell.display_formatter.formatters
+        names = () if rebuild.Context.has_older_nodes else self._start | now
+        return tuple((name, now.get(name)) for name in names if now.get(name) is not self._start.get(name))
+
+    def write(self, value: tuple[Any, ...]) -> None:
+        """A formatter with a pinned part would fail in every cell, so this process keeps its own."""
+        table = self._shell.display_formatter.formatters
+        whole = {name: table.get(name) if Placeholder in map(type, inside(it, lambda it: it is self._shell)) else it for name, it in value}
+        table.clear()
+        table.update((name, it) for name, it in (self._start | whole).items() if it is not None)
 
 
 class Dispatchers(Hook):
@@ -334,5 +359,5 @@ class Outputs(Hook):
 
 def hooks(shell: Any, history: History) -> list[Setting]:
     """Made when the kernel is ready: what is registered then is the kernel's own."""
-    kinds = (Events, Transformers, Formatters, Dispatchers, Handlers, Attributes, Observers, LastError)
+    kinds = (Events, Transformers, Formatters, _FormatterTable, Dispatchers, Handlers, Attributes, Observers, LastError)
     return [Outputs(shell, history), *(kind(shell) for kind in kinds)]

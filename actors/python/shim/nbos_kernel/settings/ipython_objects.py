@@ -25,6 +25,7 @@ class Parts:
         self._shell = shell
         self._known: tuple[int, int] | None = None
         self._tags: dict[str, Any] = {}
+        self._formatters = list(shell.display_formatter.formatters.values())
         try:
             self._loop: Any = asyncio.get_running_loop()
         except RuntimeError:
@@ -48,7 +49,7 @@ class Parts:
             found[f"kernel.{name}"] = getattr(kernel, name, None)
         formatter = shell.display_formatter
         found["formatters"] = formatter.formatters
-        formatters = [*formatter.formatters.values(), formatter.ipython_display_formatter, formatter.mimebundle_formatter]
+        formatters = [*self._formatters, formatter.ipython_display_formatter, formatter.mimebundle_formatter]
         found |= {f"formatter.{type(it).__name__}": it for it in formatters}
         found |= {f"part.{type(it).__name__}": it for it in shell.configurables if it is not shell and of_a_library(type(it).__module__)}
         magics = shell.magics_manager

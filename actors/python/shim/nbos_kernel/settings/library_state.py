@@ -293,7 +293,7 @@ class LibraryState(Setting):
                 if row.anchor is None or verdict >= Verdict.GIVEN:
                     yield first_use.anchored(change), verdict
                 is_asked_for = change.how not in (ITEM, CONTENT) or cell.has(change.key) or id(change.now) in census.results
-                if verdict <= Verdict.ALONG and is_asked_for:
+                if verdict <= Verdict.ALONG and (is_asked_for or change.place in cell.installed):
                     changes += census.since_result(rows := census.follow(change))
                     yield from first_use.changes(change, rows, cell, self._is_old)
 

@@ -188,7 +188,9 @@ def of_parts(session: Session, group: Group, parts: list[Any]) -> int | None:
     return _sign(describer, lambda: {"": parts}, (), [], [])
 
 
-def _sign(describer: _Describer, read: Callable[[], dict[str, Any]], named: Iterable[int], *addresses: list[int], old: int | None = None) -> int | None:
+def _sign(
+    describer: _Describer, read: Callable[[], dict[str, Any]], named: Iterable[int], *addresses: list[int], old: int | None = None
+) -> int | None:
     codec, facts, describer.old = describer.session.codec, describer.facts, old
     how = rules(describer.layout, codec.singletons, [*codec.by_name, *named], describer.after_stride)
     if type(describer).layout is _Describer.layout:

@@ -148,17 +148,19 @@ class Census:
                 self._foreign |= {id(it): it for it in list(vars(module).values()) if type(it) in _TABLES}
             self._modules.add(name)
 
-    def extend_by_attributes(self, packages: Container[str]) -> None:
-        """In place of `extend`: notes only the new modules of these packages and their classes, and nothing below them."""
-        block, new = self._imported[""], sys.modules.keys() - self._modules
+    def extend_by_attributes(self, packages: Container[str]) -> list[Row]:
+        """In place of `extend`: notes only the new modules of these packages and their classes. Gives the rows of the modules."""
+        block, new, found = self._imported[""], sys.modules.keys() - self._modules, []
         self._modules |= new
         with collector.held():
             for name in [it for it in new if str(it).partition(".")[0] in packages and type(sys.modules.get(it)) is ModuleType]:
                 if not is_own_module(name, module := sys.modules[name]) and (row := self._add(block, None, name, module)):
+                    found.append(row)
                     for key, it in row.copy.items():
                         if issubclass(type(it), type) and str(holders.attributes(it).get("__module__")).partition(".")[0] in packages:
                             self._add(block, row, key, it)
         _sign_new(block)
+        return found
 
     def _add(self, block: _Block, parent: Row | None, key: Any, it: Any) -> Row | None:
         if id(it) in self.rows:

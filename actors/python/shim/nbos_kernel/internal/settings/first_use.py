@@ -38,7 +38,9 @@ def changes(made: Change, rows: list[Row], cell: Evidence, is_old: Callable[[Any
             continue
         for it in map(row.change, list(row.copy)[:_MOST_PLACES]):
             is_named = type(it.key) is str and (it.key.lstrip("_") in cell.stores or it.key in keywords)
-            if is_named or cell.has(it.now) or row.holder is made.now and type(it.now) in ATOMS and made.how != ITEM:
+            if row.holder is made.now and verdicts.is_stored_by(it, cell.set_up.get(made.place, ())) and verdicts.writers_of(it).takers:
+                yield anchored(it), Verdict.GIVEN
+            elif is_named or cell.has(it.now) or row.holder is made.now and type(it.now) in ATOMS and made.how != ITEM:
                 verdict = verdicts.judge(it, cell, is_old, is_fresh=True)
                 if verdict is Verdict.MEANT or verdict is Verdict.GIVEN and made.how != ITEM:
                     yield anchored(it), verdict

@@ -42,6 +42,19 @@ def reached(pieces: list[Piece], is_observed: Callable[[Any], bool]) -> list[Cod
     return found
 
 
+def called_by(roots: list[tuple[Any, Any]], is_observed: Callable[[Any], bool]) -> set[CodeType]:
+    """The nearest code of libraries to which these functions and classes lead. Each comes with its owner, as from `_named`."""
+    work, found = list(roots), set[CodeType]()
+    for member, owner in work:
+        work += [(_member(member, "__init__"), member)] if is_a(member, type) else ()
+        for function in holders.functions_of(member):
+            if len(found) < 2 * _MOST and (code := function.__code__) not in found and library_of(function) is not None:
+                found.add(code)
+                work += _named(code, function.__globals__, owner, is_observed)
+                work += [(it, None) for it in map(function.__globals__.get, code.co_names) if is_a(it, type)]
+    return found
+
+
 def _named(code: CodeType, space: dict[str, Any], owner: Any, is_observed: Callable[[Any], bool]) -> Iterator[tuple[Any, Any]]:
     """The values that the code's names can stand for, each with the class or object that has it."""
     work, seen = [(owner, None), *((space.get(it, sys.modules.get(it)), None) for it in code.co_names)], set[int]()

@@ -25,7 +25,7 @@ from nbos_kernel.internal.settings.held_code import Held, HeldCode
 from nbos_kernel.internal.settings.late_tables import LateTables
 from nbos_kernel.internal.settings.own_code import OwnCode, Piece, copy_of
 from nbos_kernel.internal.settings.referred import Referred
-from nbos_kernel.internal.settings.set_ups import SetUps
+from nbos_kernel.internal.settings.set_ups import SetUps, libraries_of_magics
 from nbos_kernel.internal.settings.verdicts import Evidence
 from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.objects.libraries import KNOWN, library_of
@@ -43,7 +43,7 @@ class Observer:
         self._namespace = namespace
         self.census, self.aliases, self._apart = Census(apart), Aliases(), apart
         self.referred, self.late_tables = Referred(self.census), LateTables(self.census.rows)
-        self.set_ups = SetUps(self._collect_midway)
+        self.set_ups = SetUps(self._collect_midway, self._keep, self.census.rows)
         # The libraries that code of the notebook has named in this process, and those of the cell.
         self.used: set[str] = set()
         self._named: set[str] = set()
@@ -118,6 +118,7 @@ class Observer:
             self.evidence, self._is_judged = Evidence(), False
         code = copy_of(code)
         self.code, self._importing, self._is_import, self._missing = code, None, False, set()
+        self.set_ups.begin(self.used)
         if len(sys.modules) != self._modules:
             self._is_armed, self._modules = True, len(sys.modules)
         if (imported := statements.only_imports(code)) and all(map(_is_installed, imported)):
@@ -159,7 +160,7 @@ class Observer:
             self._has_run = True
 
     def _users(self, pieces: Iterable[Piece]) -> list[Piece]:
-        return [it for it in pieces if self._use(it.code.co_names, it.space)]
+        return [it for it in pieces if self._use((*it.code.co_names, *libraries_of_magics(it.code)), it.space)]
 
     def _watches_of(self, pieces: list[Piece]) -> _Watches:
         return [(watch, it.space) for it in pieces for watch in watches.of([it.code], it.space, self._path_of)]
@@ -208,7 +209,7 @@ class Observer:
         if not self.used and not self._found:
             return []
         cell = self.evidence
-        cell.installed, self.set_ups.places = self.set_ups.places, set()
+        self.set_ups.report(cell)
         cell.names |= scope.names
         cell.stores |= scope.stores
         values = [self._namespace[name] for name in cell.names if name in self._namespace]

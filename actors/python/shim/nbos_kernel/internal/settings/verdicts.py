@@ -10,7 +10,7 @@ import queue
 import re
 import sys
 import weakref
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
@@ -62,6 +62,8 @@ class Evidence:
     objects: set[int] = field(default_factory=set)
     # The places into which its set-up calls have put code.
     installed: set[Any] = field(default_factory=set)
+    # The places that have changed during those calls, and the code to which the calls lead.
+    set_up: dict[Any, set[CodeType]] = field(default_factory=dict)
 
     def keywords(self) -> set[str]:
         """The attributes in which an object would keep the cell's keyword arguments."""
@@ -146,7 +148,8 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
     # A cell calls a special method without its name.
     is_called = not cell.names.isdisjoint(code.setters) or is_named and not code.setters.isdisjoint(("__setitem__", "__setattr__"))
     is_new = before is MISSING or before is None or before is False or how == CONTENT
-    if code.fillers and not is_called and not (is_literal and type(now) is not int):
+    is_set_up = not is_fresh and is_stored_by(change, cell.set_up.get(change.place, ()))
+    if code.fillers and not (is_called or is_set_up) and not (is_literal and type(now) is not int):
         if not cell.names.isdisjoint(code.starters):
             return Verdict.ALONG if type(now) in (bool, int) and is_new else Verdict.MEANT
         # A flag that is cleared on demand says that some work is done, as one that is set does.
@@ -176,7 +179,7 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
         return Verdict.MEANT
     if code.takers and (is_given and rows[0].anchor is None or len(rows) == 1):
         return Verdict.MEANT
-    if is_given or is_named or is_literal and not is_new or code.takers and not is_table:
+    if is_given or is_named or is_set_up or is_literal and not is_new or code.takers and not is_table:
         return Verdict.GIVEN
     if how == ITEM and type(key) is str and name[:1] != "_" and holders.is_holder(now) and library_of(now) and not callable(now):
         return Verdict.LIKELY
@@ -190,6 +193,14 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
         return Verdict.ALONG
     is_small = now is MISSING or holders.is_plain(added) or ends(now)
     return Verdict.LIKELY if is_small or not is_new or code.setters and not is_table or how == CONTEXT else Verdict.ALONG
+
+
+def is_stored_by(change: Change, codes: Collection[CodeType]) -> bool:
+    """Whether the place has got an object, and one of these functions has no result and sets it. A cache's writer returns its value."""
+    if not codes or change.how == CONTENT or type(change.now) in ATOMS or change.now is MISSING:
+        return False
+    name, code = _writers(change, list(_upwards(change.row)))
+    return any(name in it.co_names and it.co_name in code.setters and statements.returns_nothing(it) for it in codes)
 
 
 def has_grown_by_cell(change: Change, cell: Evidence, *, has_company: bool) -> bool:
