@@ -50,6 +50,19 @@ CASES = {
         "x[0][K(3)].append(1); x[0][1, K(len(x[3]))] = frozenset([K(5)])",
         "x[3], K(5) in x[0][1, K(2)], len(x[0])",
     ),
+    "a derived ordered table": (
+        "import collections\nclass L(collections.OrderedDict):\n  sets = 0\n"
+        "  def __setitem__(s, k, v): s.sets += 1; super().__setitem__(k, v)\n  def __iter__(s): raise TypeError\n"
+        "x = L(((n, 'k'), [n]) for n in range(9000)); a = L(all=x); x.first = x[0, 'k']",
+        "x.move_to_end((1, 'k')); x.first.append(1); x[x.sets] = got = x[2, 'k']",
+        "list(x.items())[:3], list(x.items())[-3:], x.sets, got is x[2, 'k'], a['all'] is x",
+    ),
+    "a derived queue": (
+        "import collections\nclass B(collections.deque):\n  __slots__ = 'last',\n  def __init__(s): super().__init__((), 9000)\n"
+        "  def extend(s, it): raise TypeError\nx = B()\nfor n in range(9001): x.append(([n], n))",
+        "x.last = [len(x)]; x.append(x.last); x[0][0].append(1)",
+        "x[0], x[-1] is x.last, x.maxlen, len(x)",
+    ),
     "short queues": (
         "import collections as c; x = [[c.OrderedDict(a=n), c.deque([n])] for n in range(5000)]",
         "x[3].append(1)",
@@ -228,6 +241,16 @@ def test_a_pin_in_or_beside_a_large_array_names_its_variables():
         assert session.pinned() == ["y"]
         session.run("x[5] = y[1]")
         assert session.pinned() == ["x", "y"]
+
+
+def test_a_derived_queue_can_have_a_cycle_and_pins():
+    with moving() as session:
+        session.run(CASES["a derived queue"][0], "x[5][0].append(x)")
+        session.crash()
+        assert session.run("x[5][0].pop() is x") == "True"
+        for pin in ("x.last = hashlib.md5()", "del x.last; x.append([hashlib.md5()])"):
+            session.run(f"import hashlib; {pin}")
+            assert session.pinned() == ["x"]
 
 
 def test_a_pin_beside_the_items_of_a_large_cache_names_its_variable():

@@ -16,7 +16,7 @@ import operator
 import pickle
 import sys
 import weakref
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator
 from types import CodeType
 from typing import TYPE_CHECKING, Any
@@ -27,7 +27,7 @@ import nbos_kernel.extras  # noqa: F401 - its files say what is known of their k
 from nbos_kernel.compat import c_types, cloudpickle
 from nbos_kernel.graph.walk import Facts, Walker
 from nbos_kernel.internal.graph import overwrites
-from nbos_kernel.internal.kinds import additions, c_libraries, dictionaries, hook_calls, interned, unhooked  # noqa: F401 - the same
+from nbos_kernel.internal.kinds import additions, c_libraries, dictionaries, hook_calls, interned, queues, unhooked  # noqa: F401 - the same
 from nbos_kernel.internal.kinds.identities import IDENTITIES, identity_of
 from nbos_kernel.internal.objects import exports, layouts, orders
 from nbos_kernel.internal.objects.heap import Heap
@@ -171,7 +171,7 @@ class StatePickler(cloudpickle_package.Pickler):
             return rebuild.singleton, found
         if cls in unhooked.SHAPES and (reduced := unhooked.reduce(obj)) is not NotImplemented:
             return reduced
-        if self.heap is not None and (items := self.heap.elements(obj)) is not None:
+        if self.heap is not None and (cls is deque or cls is OrderedDict) and (items := self.heap.elements(obj)) is not None:
             return cls, ((), obj.maxlen) if cls is deque else (), items, None, None, fill_queue
         shape = pickle_hooks.container_shape(cls)
         if shape is not None:
@@ -213,6 +213,8 @@ class StatePickler(cloudpickle_package.Pickler):
 
     def _instance(self, obj: Any, shape: instances.Shape) -> Any:
         reduced = instances.reduce(obj, shape, shared=instances.shares_attributes(obj))
+        if self.heap is not None and (items := self.heap.elements(obj)) is not None:
+            return queues.with_items(reduced, items)
         return self.ordinary(obj) if reduced is NotImplemented else reduced
 
     def pin(self, obj: Any, why: str) -> Any:

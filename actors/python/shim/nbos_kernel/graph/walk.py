@@ -17,7 +17,7 @@ from types import CodeType
 from typing import Any, TypeVar
 
 from nbos_kernel.compat import cloudpickle
-from nbos_kernel.internal.kinds import class_data, crowds, parts, private_globals
+from nbos_kernel.internal.kinds import class_data, crowds, parts, private_globals, queues
 from nbos_kernel.internal.kinds.identities import IDENTITIES
 from nbos_kernel.internal.objects import folding, scanner
 from nbos_kernel.internal.objects.heap import Found, Scan, is_base
@@ -392,7 +392,7 @@ class Walker:
                     stack.append(getattr(obj, "default_factory", None))
                 elif folding.folds(cls):  # its dictionary comes and goes, so it must not be a token
                     self._values([it for it in gc.get_referents(scanner.fold(obj)) if it is not cls])
-                else:
+                elif not queues.walk(self, obj):
                     stack += [it for it in referents(obj) if type(it) not in ATOMS and it is not cls]
         self._find_crowds(walked)
 

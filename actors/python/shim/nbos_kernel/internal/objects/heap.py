@@ -94,7 +94,12 @@ _MOST_EARLY = 1 << 17
 
 def is_base(array: Any) -> bool:
     """Whether the elements of this array have to stay out of heaps."""
-    return id(array) in _BASES and _BASES[id(array)] == getattr(array, "size", None)
+    return id(array) in _BASES and _is_array(array) and _BASES[id(array)] == array.size
+
+
+def _is_array(container: Any) -> bool:
+    """False for a queue or a cache, whose class may be the notebook's."""
+    return issubclass(type(container), getattr(sys.modules.get("numpy"), "ndarray", ()))
 
 
 def keep_left_out(tokens: Container[int], units: Iterable[Unit | Column]) -> None:
@@ -152,7 +157,7 @@ class Scan:
     def enter_array(self, member: str, array: Any, elements: Callable[..., list[Any]]) -> list[Found]:
         """`elements` takes a slice, unless the array is a queue or a cache. A frame has all its columns of objects in one array."""
         if id(array) not in self.arrays:
-            if not hasattr(type(array), "__array_interface__"):
+            if not _is_array(array):
                 columns = [self._column(member, None, elements)]
             else:
                 starts, chunks = range(0, array.size, _COLUMN), self._store.chunks
@@ -298,7 +303,7 @@ class Heap:
 
     def elements(self, array: Any) -> Call | None:
         if not self.is_written and id(array) in self._arrays:
-            bases = {key: it.size for key, (it, _) in self._scan.arrays.items() if key in self._scan.outside and hasattr(type(it), "size")}
+            bases = {key: it.size for key, (it, _) in self._scan.arrays.items() if key in self._scan.outside and _is_array(it)}
             self._scan.leaves_out_more = not bases.items() <= _BASES.items()
             _BASES.update(bases)
         return self._use(id(array), self._arrays[id(array)]) if id(array) in self._arrays else None

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from nbos_kernel.internal.objects import folding, orders
 from nbos_kernel.internal.objects.layouts import DESCRIBERS, Layout, Sort, to_copy
 from nbos_kernel.internal.objects.scanner import BLOCK
-from nbos_kernel.objects.classify import ATOMS
+from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.objects.filling import FILLING, Filled
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.objects.survey import MANY
@@ -186,15 +186,16 @@ def items(heap: Loaded, pieces: list[Unit]) -> list[Any]:
 
 def items_of_queue(queue: Any) -> list[Any]:
     """The items of a `deque`, or the keys and values of an `OrderedDict` in turn."""
-    return list(queue if type(queue) is deque else chain.from_iterable(queue.items()))
+    return list(deque.__iter__(queue) if is_a(queue, deque) else chain.from_iterable(OrderedDict.items(queue)))
 
 
 @stored("rebuild.heap_queue")
 def fill_queue(queue: Any, content: list[Any]) -> None:
-    if type(queue) is deque:
-        queue.extend(content)
+    if is_a(queue, deque):
+        deque.extend(queue, content)
     else:
-        queue.update(zip(content[::2], content[1::2]))
+        for key, value in zip(content[::2], content[1::2]):
+            OrderedDict.__setitem__(queue, key, value)
     FILLING.moved(content, queue)
 
 
