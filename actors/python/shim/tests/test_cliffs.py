@@ -74,6 +74,11 @@ CASES = {
         "a[1] += 1",
         ARRAYS,
     ),
+    "hundreds of arrays with lists": (
+        "import numpy as np; x = [np.fromiter(([n] for n in range(100)), object) for _ in range(200)]",
+        "x[3][0].append(1); x[4][1] = x[199][0]; first = x[5][:2]; first[0] = len(x[3][0]); x[6][0].append(x[7])",
+        "x[3][0], x[4][1] is x[199][0], x[5][:2], x[6][0][1] is x[7]",
+    ),
     "arrays of texts": (
         "import numpy as np; large = np.arange(30_000).astype(str); x = [np.array([n, 'a'], 'US'[n % 2]) for n in range(5000)]\n"
         "x[1:5] = large[:2], large[[3]], np.array(['é'], '>U3'), np.array(['a'], np.dtype('S2', metadata={'notes': []}))",
@@ -190,6 +195,12 @@ HEAVY = {
         "r[3].l.append(1)",
         "x.l[3], r[9].l is x.l[9]",
     ),
+    "groups of a frame with lists": (
+        "import datetime, pandas as pd; f = pd.DataFrame({'l': [[n] for n in range(40_000)], 'd': datetime.date.min})\n"
+        "x = dict(list(f.groupby(f.index % 100)))",
+        "x[3].l[3].append(1); x[4].at[4, 'l'] = f.l[3]; part = x[5][:2]; rows = [[n, x[60]] for n in range(2000)]; del rows",
+        "f.l[3], x[4].l[4] is x[3].l[3], part.l[5] is f.l[5], x[99].iloc[-1].tolist()",
+    ),
     "losses of a training": (
         "import torch; w = torch.ones(2, requires_grad=True); x = [(w * w * n).sum() for n in range(3000)]\nfor it in x: it.backward()",
         "x[1].detach_(); x[2].data += 1; x[3] = None; x[3] = (w * w).mean(); x[3].backward()",
@@ -241,6 +252,13 @@ def test_a_pin_in_or_beside_a_large_array_names_its_variables():
         assert session.pinned() == ["y"]
         session.run("x[5] = y[1]")
         assert session.pinned() == ["x", "y"]
+
+
+@pytest.mark.heavy
+def test_short_columns_may_lie_both_beside_and_below_a_heap():
+    making, _, shown = HEAVY["groups of a frame with lists"]
+    cells = "part = x[5]; rows = [[x[n % 100], x[5].l.values] for n in range(2000)]", "rows[3][0].l[3].append(1)"
+    check_beside_plain([making, *cells, MOVE, cells[1], CRASH, f"{shown}, rows[0][1][0] is f.l[5]"])
 
 
 def test_a_derived_queue_can_have_a_cycle_and_pins():

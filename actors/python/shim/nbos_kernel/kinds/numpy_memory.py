@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import ctypes
+import functools
 import warnings
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 import numpy
 
+from nbos_kernel.internal.objects.heap import is_base
+from nbos_kernel.internal.objects.layouts import likely_sort
 from nbos_kernel.internal.project import renames
 from nbos_kernel.internal.project.identity import DESCRIPTORS
 from nbos_kernel.internal.settings.opened import OPENED
+from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.pins import absent
 from nbos_kernel.objects.survey import MANY
@@ -22,6 +26,8 @@ if TYPE_CHECKING:
 
 # What an array has of the mapped file that it lies in.
 LENDER_ATTRIBUTES = ("_mmap",)
+# A shorter array of objects is not worth a unit of a heap.
+_SOME = 16
 
 
 def root_of(array: Any) -> tuple[Any, Any]:
@@ -126,9 +132,23 @@ def _apart(value: Any, dtype: Any) -> Any:
 
 
 def is_cut(walker: Walker, root: Any) -> bool:
-    """Has the walk cut an array of objects into segments, if it is large."""
-    is_simple = root.size >= MANY and root.dtype == object and root.base is None
-    return is_simple and walker.cuts(root, lambda *part: elements_in_order(root, *part))
+    """Has the walk cut an array of objects into segments, if it is large or one of many."""
+    if root.size < _SOME or root.dtype != object or root.base is not None:
+        return False
+    elements = functools.partial(elements_in_order, root)
+    return walker.cuts(root, elements) if root.size >= MANY else _is_one_of_many(walker, root) and walker.heaps(root, elements)
+
+
+def _is_one_of_many(walker: Walker, root: Any) -> bool:
+    """As the columns of lists in the groups of a frame. The walk would hand each list to the scanner by itself."""
+    if id(root) in FILLING.filled:
+        return True
+    if (mark := ("one of many", id(root))) not in walker.made:
+        classes, counted = set(map(type, elements_in_order(walker.keep(root)))), ("plain elements", id(walker.found))
+        is_plain = not ATOMS.issuperset(classes) and all(map(likely_sort, classes)) and not is_base(root)
+        walker.made[counted] = walker.made.get(counted, 0) + is_plain * root.size
+        walker.made[mark] = is_plain and walker.made[counted] >= MANY
+    return bool(walker.made[mark])
 
 
 def walk_elements(walker: Walker, root: Any) -> None:

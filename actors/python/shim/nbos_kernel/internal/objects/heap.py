@@ -303,7 +303,8 @@ class Heap:
 
     def elements(self, array: Any) -> Call | None:
         if not self.is_written and id(array) in self._arrays:
-            bases = {key: it.size for key, (it, _) in self._scan.arrays.items() if key in self._scan.outside and _is_array(it)}
+            sizes = {key: it.size for key, (it, _) in self._scan.arrays.items() if _is_array(it)}
+            bases = {key: size for key, size in sizes.items() if key in self._scan.outside or size < MANY}
             self._scan.leaves_out_more = not bases.items() <= _BASES.items()
             _BASES.update(bases)
         return self._use(id(array), self._arrays[id(array)]) if id(array) in self._arrays else None
