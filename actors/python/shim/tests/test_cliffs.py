@@ -57,6 +57,12 @@ CASES = {
         "x.move_to_end((1, 'k')); x.first.append(1); x[x.sets] = got = x[2, 'k']",
         "list(x.items())[:3], list(x.items())[-3:], x.sets, got is x[2, 'k'], a['all'] is x",
     ),
+    "a derived list and a derived table": (
+        "class L(list): __len__ = extend = None\nclass D(dict): __setitem__ = update = __iter__ = None\n"
+        "x = L([n] for n in range(5000)); y = D(enumerate(x)); y.rows = x",
+        "x.append(y[3]); y[3].append(1); x.note = [y]",
+        "x[-1], y.rows is x, x.note[0] is y, len(y)",
+    ),
     "a derived queue": (
         "import collections\nclass B(collections.deque):\n  __slots__ = 'last',\n  def __init__(s): super().__init__((), 9000)\n"
         "  def extend(s, it): raise TypeError\nx = B()\nfor n in range(9001): x.append(([n], n))",
@@ -259,6 +265,12 @@ def test_short_columns_may_lie_both_beside_and_below_a_heap():
     making, _, shown = HEAVY["groups of a frame with lists"]
     cells = "part = x[5]; rows = [[x[n % 100], x[5].l.values] for n in range(2000)]", "rows[3][0].l[3].append(1)"
     check_beside_plain([making, *cells, MOVE, cells[1], CRASH, f"{shown}, rows[0][1][0] is f.l[5]"])
+
+
+def test_a_long_derived_list_keeps_the_hook_that_its_socket_needs():
+    with moving() as session:
+        session.run("import socket\nclass L(list):\n  def __getstate__(s): return {}\nx = L(range(5000)); x.line = socket.socket()")
+        assert session.pinned() == []
 
 
 def test_a_derived_queue_can_have_a_cycle_and_pins():

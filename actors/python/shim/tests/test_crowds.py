@@ -41,6 +41,11 @@ class Item(str):
 PASSING = {
     "texts with a constructor": (TERMS, "index = {it: [it] for it in x}; x[3].half += 1", "index[lib.Item(3)][0].half, x[:3]"),
     "a sheet": (SHEET, "x.cells[3].style[1] += 1; x.columns[len(x.columns)];", "x.cells[3].style, x.columns[0].sheet is x.cells[0].sheet"),
+    "one long table": (
+        "import collections\nclass Counts(collections.Counter): total = 0\ndef make(): return Counts((n, n) for n in range(12_000))",
+        "x[1, 1] += 1; x.total += 1",
+        "x.most_common(2), x.total, type(x)",
+    ),
     "a state": (STATE.replace("LOADING", "pass"), "x[3].more[len(x[3].more)] = x", "list(x[3].more), x[3].more[0] is x"),
 }
 CODED = """

@@ -196,8 +196,7 @@ class Walker:
             self._parent[self.find(member)] = self.find(members[0])
 
     def variable(self, name: str, value: Any) -> Facts:
-        kind = type(value)
-        facts = self._start(name)
+        kind, facts = type(value), self._start(name)
         self._identities(value)
         if kind is float and value != value:
             self._nan((value,))
@@ -330,7 +329,8 @@ class Walker:
                 # A graph of small objects has no large container. It shows by a long run of mostly plain ones.
                 sort = likely_sort(cls)
                 run = run + 1 if sort else run if id(obj) in self._seen or id(obj) in frozen else max(0, min(run, MANY) - _ODD)
-                if sort >= _INSTANCE and (run >= MANY or (container or cls in TABLES) and is_large(obj)) and self._enters(obj):
+                is_long = is_large if container or cls in TABLES else crowds.is_long
+                if sort >= _INSTANCE and (run >= MANY or is_long(obj)) and self._enters(obj):
                     continue
                 if sort is _DESCRIBED and (tree := described(cls)) is not None and tree.is_entry(obj) and self._enters(obj):
                     continue

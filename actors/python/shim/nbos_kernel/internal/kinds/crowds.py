@@ -27,6 +27,8 @@ from nbos_kernel.settings import holders, statements
 
 # A trial asks the hooks of so many instances.
 _SAMPLE = 16
+# Fewer containers of one class get a trial with so many items together.
+_LONG = 10_000
 # A trial fails if the code names more objects of its library, or leads to more.
 _MOST_NAMED, _MOST_REACHED = 500, 20_000
 _LINKS = (tuple, list, dict, set, BuiltinMethodType)
@@ -54,9 +56,19 @@ def trials(scan: Scan) -> Iterator[None]:
 
 
 def find(walked: dict[type, list[Any]]) -> None:
-    """Ends the scan if the walk has met a crowd of a new class."""
-    if crowds := [it for cls, it in walked.items() if len(it) >= MANY and layouts.needs_trial(cls)]:
-        raise _Untried(*(it[:: len(it) // _SAMPLE] for it in crowds))
+    """Ends the scan if the walk has met a crowd of a new class. One long table or list costs as much, as the counts of a corpus do."""
+    if crowds := [it for cls, it in walked.items() if (len(it) >= MANY or _items(cls, it) >= _LONG) and layouts.needs_trial(cls)]:
+        raise _Untried(*(it[:: len(it) // _SAMPLE or 1] for it in crowds))
+
+
+def is_long(obj: Any) -> bool:
+    """Whether a derived table or list is an entry by its length. The notebook's hooks may be needed for one of its attributes."""
+    return is_a(obj, dict, list) and _items(type(obj), [obj]) >= MANY and not instances.Shape(type(obj)).hooks
+
+
+def _items(cls: type, objects: list[Any]) -> int:
+    base: Any = dict if issubclass(cls, dict) else list
+    return sum(map(base.__len__, objects)) if issubclass(cls, base) else 0
 
 
 def _passes(sample: list[Any]) -> bool:
