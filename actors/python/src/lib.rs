@@ -17,6 +17,7 @@ mod event;
 mod flood;
 mod frameworks;
 mod guard_handle;
+mod idle_class;
 mod known;
 mod largest;
 mod launch;
@@ -80,6 +81,7 @@ pub mod internal {
     pub use crate::child::start_python;
     pub use crate::driver::{Envelope, EventSink, ProcessHandle};
     pub use crate::event::ProcessEvent;
+    pub use crate::idle_class::IdleClass;
     pub use crate::largest::end_largest_kernel;
     pub use crate::project::{Project, Task};
     pub use crate::side::ShimOrder;

@@ -36,6 +36,16 @@ pub(crate) fn peak_of_ended(child: u32) -> Option<u64> {
         .map(|kib| kib << 10)
 }
 
+/// Moves a thread from one policy of sched(7) to another. False if it has a third one, has ended, or may not change.
+pub(crate) fn change_policy(thread: i32, from: libc::c_int, to: libc::c_int) -> bool {
+    let priority: libc::c_int = 0;
+    // SAFETY: Linux reads one `int` behind the pointer. The calls are raw because musl refuses to make them for a thread.
+    unsafe {
+        libc::syscall(libc::SYS_sched_getscheduler, thread) == libc::c_long::from(from)
+            && libc::syscall(libc::SYS_sched_setscheduler, thread, to, &raw const priority) == 0
+    }
+}
+
 /// The time since the machine started, with the time for which it was suspended. All its processes read the same.
 pub(crate) fn boot_time() -> std::time::Duration {
     let mut time = nix::sys::time::TimeSpec::new(0, 0);

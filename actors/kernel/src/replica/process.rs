@@ -74,20 +74,24 @@ impl Process {
 
     pub(super) fn deadline(&self, core: &Core) -> Option<Micros> {
         let look = core.is_loading().then_some(self.progress.due);
-        self.is_to_give_way(core).then(now).or(look)
+        let lowered = self.lowered.as_ref().map(|it| it.due);
+        let soon = self.is_to_give_way(core).then(now);
+        [soon, look, lowered].into_iter().flatten().min()
     }
 
     /// A small change is applied between two ticks, and so costs no system call.
     pub(super) fn tick(&mut self, core: &Core) -> Option<Event> {
         if self.is_to_give_way(core) {
-            self.lowered = self.pid().and_then(Lowered::of);
+            self.lowered = self.pid().and_then(|pid| Lowered::of(pid, now()));
+        } else if let Some(lowered) = self.lowered.as_mut().filter(|it| it.due <= now()) {
+            lowered.look(now());
         }
         (core.is_loading() && self.progress.due <= now()).then(|| self.progress.look(now(), self.pid()))?
     }
 
     /// The process is a spare: all others come first when processors or memory are short.
     pub(super) fn step_back(&mut self) {
-        self.lowered = self.pid().and_then(Lowered::of);
+        self.lowered = self.pid().and_then(|pid| Lowered::of(pid, now()));
         self.expendable = self.pid().and_then(Expendable::of);
     }
 

@@ -185,6 +185,21 @@ def test_cells_and_interrupts_go_on_beside_a_trial_and_a_lost_examiner_is_told(t
         ]
 
 
+def test_a_trial_in_the_background_leaves_all_cores_to_a_cell(tmp_path):
+    with checked(tmp_path) as session:
+        gate = Path(session.directory, "gate")
+        os.mkfifo(gate)
+        session.run("import os; slow = shady.Waits()")
+        with gate.open("w"):
+            (examiner,) = examiners(session.here)
+            (fork,) = map(int, Path(f"/proc/{examiner}/task/{examiner}/children").read_text().split())
+            assert session.run(f"[os.sched_getscheduler(it) for it in {examiner, fork}]") == str([os.SCHED_IDLE] * 2)
+            if os.geteuid() == 0:
+                assert os.sched_getscheduler(examiner) == os.sched_getscheduler(fork) == os.SCHED_OTHER
+        rest(session)
+        assert session.notices == session.pinned() == []
+
+
 def test_a_crash_before_the_check_is_told(tmp_path):
     with checked(tmp_path) as session:
         session.run("bad = shady.Rounds(1.5); plain = shady.Plain(1)")

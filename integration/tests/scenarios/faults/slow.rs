@@ -45,12 +45,15 @@ fn open(gates: &[PathBuf]) {
         .for_each(|gate| fs::remove_file(gate).expect("it is there"));
 }
 
-/// Field 19 of proc(5) for a process, or for `self`.
-fn nice_of(process: impl std::fmt::Display) -> i32 {
+/// The nice value and the policy of a process, or of `self`. They are fields 19 and 41 of proc(5).
+fn priority_of(process: impl std::fmt::Display) -> [i32; 2] {
     let stat = fs::read_to_string(format!("/proc/{process}/stat")).expect("it lives");
-    let nice = stat.rsplit(") ").next().and_then(|fields| fields.split(' ').nth(16));
-    nice.and_then(|nice| nice.parse().ok()).expect("a number")
+    let fields: Vec<&str> = stat.rsplit(") ").next().expect("it has a name").split(' ').collect();
+    [19, 41].map(|number| fields[number - 3].parse().expect("a number"))
 }
+
+/// The policy is `SCHED_IDLE`.
+const GIVES_WAY: [i32; 2] = [10, 5];
 
 #[tokio::test]
 async fn heavy_a_standby_gives_way_while_it_imports_until_it_is_needed() {
@@ -60,16 +63,19 @@ async fn heavy_a_standby_gives_way_while_it_imports_until_it_is_needed() {
     }
     let cluster = Cluster::start().await;
     let (kernel, _cells, gates) = session(&cluster, &["h2"]).await;
-    let nice_on = async |host: &str| {
+    let priority_on = async |host: &str| {
         let replicas = kernel.record().await.replicas;
-        replicas.iter().find(|it| it.host == host)?.pid.map(nice_of)
+        replicas.iter().find(|it| it.host == host)?.pid.map(priority_of)
     };
-    let usual = Some(nice_of("self"));
-    holds("h2 gives way", LONG, async || nice_on("h2").await == Some(10)).await;
-    holds("h3 has loaded all", LONG, async || nice_on("h3").await == usual).await;
-    assert_eq!(nice_on("h1").await, usual);
+    let usual = Some(priority_of("self"));
+    holds("h2 gives way", LONG, async || {
+        priority_on("h2").await == Some(GIVES_WAY)
+    })
+    .await;
+    holds("h3 has loaded all", LONG, async || priority_on("h3").await == usual).await;
+    assert_eq!(priority_on("h1").await, usual);
     let is_needed = async {
-        holds("h2 hurries", LONG, async || nice_on("h2").await == usual).await;
+        holds("h2 hurries", LONG, async || priority_on("h2").await == usual).await;
         open(&gates);
     };
     tokio::join!(kernel.handover(Some("h2")), is_needed);

@@ -4,10 +4,23 @@ use std::fs::File;
 use std::io::Write;
 use std::sync::LazyLock;
 
+use nbos_python::internal::IdleClass;
 use rustix::process::{Pid, getpriority_process, setpriority_pgrp, setpriority_process};
+
+use super::progress::stat;
+use crate::core::Micros;
 
 /// The process then gets a tenth of a core that a cell wants too. With less, it might seem to hang on a full machine.
 const NICE: i32 = 10;
+
+/// A load that lasts so long enters the idle class, and is then looked at so often.
+const LOOK_EVERY: Micros = 300_000;
+
+/// A tenth of the time between two looks, in the hundredths of a second that proc(5) counts.
+const LEAST_TICKS: u64 = 3;
+
+/// A process that has starved in the idle class stays out of it for so long.
+const AFTER_STARVING: Micros = 5_000_000;
 
 /// Linux lets a process take its priority back only with `CAP_SYS_NICE` or `RLIMIT_NICE`. Without them a standby stays as it is, because it
 /// may become the executor. The value belongs to a thread, so a thread of its own can try it.
@@ -24,14 +37,36 @@ pub(super) struct Lowered {
     /// The process leads a group, which has its threads and children too.
     group: Pid,
     before: i32,
+    /// The number is the process's processor time at the last look.
+    idle: Option<(IdleClass, u64)>,
+    pub(super) due: Micros,
 }
 
 impl Lowered {
-    pub(super) fn of(pid: u32) -> Option<Self> {
+    pub(super) fn of(pid: u32, now: Micros) -> Option<Self> {
         let group = Pid::from_raw(pid.try_into().ok()?).filter(|_| *IS_REVERSIBLE)?;
         let before = getpriority_process(Some(group)).ok()?;
         setpriority_pgrp(Some(group), NICE.max(before)).ok()?;
-        Some(Self { group, before })
+        Some(Self {
+            group,
+            before,
+            idle: None,
+            due: now + LOOK_EVERY,
+        })
+    }
+
+    /// The idle class gets next to nothing of a full machine, so the process is in it only while it gets its tenth there.
+    pub(super) fn look(&mut self, now: Micros) {
+        let pid = self.group.as_raw_nonzero().get().cast_unsigned();
+        let (wants_core, ticks) = processor_use(pid).unwrap_or_default();
+        self.due = now + LOOK_EVERY;
+        match &mut self.idle {
+            None => self.idle = IdleClass::enter(pid).map(|class| (class, ticks)),
+            Some((_, before)) if wants_core && ticks < *before + LEAST_TICKS => {
+                (self.idle, self.due) = (None, now + AFTER_STARVING);
+            }
+            Some((_, before)) => *before = ticks,
+        }
     }
 }
 
@@ -40,6 +75,13 @@ impl Drop for Lowered {
         // The process may have ended.
         let _ = setpriority_pgrp(Some(self.group), self.before);
     }
+}
+
+/// Whether the main thread is ready to run, and the time for which the process has run. They are fields 3, 14 and 15 of proc(5).
+fn processor_use(pid: u32) -> Option<(bool, u64)> {
+    let fields = stat(pid)?;
+    let ticks = fields.get(11..13)?.iter().flat_map(|it| it.parse::<u64>()).sum();
+    Some((fields[0] == "R", ticks))
 }
 
 /// Linux ends this process first when memory runs out, until this is dropped.

@@ -27,10 +27,15 @@ impl Progress {
 
 /// The minor and major page faults of a process, and of the children that it has waited for.
 fn page_faults(pid: u32) -> Option<u64> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // They are fields 10 to 13 of proc(5). The second field is the name, which may hold anything.
-    let fields = stat.rsplit_once(')')?.1.split_whitespace().skip(7).take(4);
+    // They are fields 10 to 13 of proc(5).
+    let fields = stat(pid)?.into_iter().skip(7).take(4);
     fields.map(|field| field.parse::<u64>().ok()).sum()
+}
+
+/// The fields of a process from the third on. The second is its name, which may hold anything.
+pub(super) fn stat(pid: u32) -> Option<Vec<String>> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    Some(stat.rsplit_once(')')?.1.split_whitespace().map(String::from).collect())
 }
 
 #[cfg(test)]

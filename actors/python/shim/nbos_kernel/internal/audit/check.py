@@ -96,6 +96,8 @@ class Check:
 
     def cell_begins(self, show: Callable[[str], None] | None) -> None:
         self._is_in_cell = True
+        if self._pending is not None and self._examiner is not None:
+            self._examiner.make_way(is_in_cell=True)
         self.ledger.take_over()
         while show is not None and self.ledger.news:
             show(self.ledger.news.pop(0))
@@ -104,6 +106,8 @@ class Check:
         self._is_in_cell, self._rests_since = False, time.monotonic()
         self._until = self._rests_since + PATIENCE
         self._attempts.clear()
+        if self._examiner is not None:
+            self._examiner.make_way(is_in_cell=False)
         self.changed()
 
     def changed(self) -> None:

@@ -123,7 +123,7 @@ class Examiner:
 
     def __init__(self, environment: dict[str, str], *, is_awaited: bool) -> None:
         self._socket, theirs = socket.socketpair()
-        self._answer, self._is_in_background = b"", not is_awaited
+        self._answer, self._is_in_background, self._makes_way = b"", not is_awaited, False
         self.asked_at = time.monotonic()
         with theirs:
             self._pid = spawn(environment, theirs)
@@ -156,19 +156,38 @@ class Examiner:
     def hurry(self) -> bool:
         """Gives it the kernel's priority. False if that is not allowed, and the host has no processor to spare for it."""
         try:
+            self._set_policy(makes_way=False)
             if self._is_in_background:
                 os.setpriority(os.PRIO_PGRP, self._pid, os.getpriority(os.PRIO_PROCESS, 0))
         except OSError:
             return os.getloadavg()[0] < len(os.sched_getaffinity(0))
         return True
 
+    def make_way(self, *, is_in_cell: bool) -> None:
+        """Beside a process that is only nice, Linux wakes the threads of torch on one core. It takes the idle class for a free core."""
+        with suppress(OSError):  # only a privileged process can leave that class again
+            self._set_policy(makes_way=is_in_cell and self._is_in_background)
+
+    def _set_policy(self, *, makes_way: bool) -> None:
+        if makes_way != self._makes_way and self._is_child():
+            for thread in _threads_below(self._pid):
+                with suppress(ProcessLookupError):
+                    os.sched_setscheduler(thread, os.SCHED_IDLE if makes_way else os.SCHED_OTHER, os.sched_param(0))
+            self._makes_way = makes_way
+
+    def _is_child(self) -> bool:
+        """Code of the notebook may have collected the process, whose number is free then."""
+        with suppress(OSError):
+            os.waitid(os.P_PID, self._pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+            return True
+        return False
+
     def end(self) -> None:
         with suppress(OSError):
             self._socket.close()
-        # Code of the notebook may have collected the process, whose number is free then.
-        with suppress(OSError):
-            os.waitid(os.P_PID, self._pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
-            os.killpg(self._pid, signal.SIGKILL)
+        if self._is_child():
+            with suppress(OSError):
+                os.killpg(self._pid, signal.SIGKILL)
             threading.Thread(target=_collect, args=(self._pid,), name="nbos-examiner", daemon=True).start()
 
 
@@ -189,6 +208,15 @@ def spawn(environment: dict[str, str], theirs: socket.socket) -> int:
 
 def size_of(group: Group) -> int:
     return sum(layout["size"] for layout in group.layouts)
+
+
+def _threads_below(pid: int) -> Iterator[int]:
+    """Each thread comes before its children are listed, because a child inherits its policy."""
+    for task in Path(f"/proc/{pid}/task").glob("*"):
+        yield int(task.name)
+        with suppress(OSError):
+            for child in (task / "children").read_text().split():
+                yield from _threads_below(int(child))
 
 
 def _collect(pid: int) -> None:
