@@ -178,6 +178,46 @@ def test_a_write_into_one_of_many_compiled_objects_is_safe(library: str, making:
         assert session.run(question) == answer
 
 
+TOKENIZER = """
+import random, tokenizers as T
+def texts(seed):
+    draw = random.Random(seed)
+    return [" ".join("".join(draw.choices("abcdef", k=5)) for _ in range(9)) for _ in range(200)]
+def train(seed): cutter.train_from_iterator(texts(seed), T.trainers.{0}Trainer(vocab_size=150, show_progress=False))
+cutter = T.Tokenizer(T.models.{0}()); cutter.pre_tokenizer = T.pre_tokenizers.Whitespace(); cutter.normalizer = T.normalizers.Strip()
+train(0)
+"""
+RETUNINGS = [
+    "train(1)",
+    "train(2); train(3)",
+    "cutter.enable_truncation(5)",
+    "cutter.enable_padding(length=9)",
+    "cutter.normalizer.left = False",
+    "cutter.decoder = T.decoders.ByteLevel()",
+    "cutter.post_processor = T.processors.BertProcessing(('s', 1), ('c', 2))",
+    "cutter.model = T.models.BPE({'a': 0, 'aa': 1}, [('a', 'a')])",
+    "for merges in [('a', 'a')], []: cutter.model = T.models.BPE({'a': 0, 'aa': 1}, merges)",
+    "cutter.model.dropout = 0.5",
+    "cutter.add_tokens(['new'])",
+    "cutter.add_special_tokens(['new'])",
+]
+
+
+@pytest.mark.parametrize("model", ["BPE", "WordPiece", "WordLevel", "Unigram"])
+def test_a_tokenizer_is_written_out_only_after_a_change_and_each_change_is_safe(model: str) -> None:
+    needs("tokenizers")
+    answer = "__import__('sys').modules['nbos_kernel.internal.kinds.hook_calls'].reduce_value(cutter)"
+    with moving(TOKENIZERS_PARALLELISM="false") as session:
+        session.run(TOKENIZER.format(model).replace("BPETrainer", "BpeTrainer"), "cutter.get_vocab_size()")
+        assert session.run(f"{answer} is (cutter.encode(cutter.id_to_token(10)), {answer})[1]") == "True"
+        asking = "print(cutter.to_str())"
+        for change in RETUNINGS:
+            before = session.run(asking)
+            session.run(change)
+            assert session.manifest.follow(session.there) == []
+            assert session.there.execute(asking).text.strip() == session.run(asking) != before, change
+
+
 def test_a_library_is_not_pinned_because_numba_compiles_its_function(tmp_path):
     source = "import numba\n@numba.njit\ndef _twice(x): return x * 2\ndef twice(x): return _twice(x)"
     check_beside_plain(

@@ -125,7 +125,8 @@ class StatePickler(cloudpickle_package.Pickler):
         self._plain: dict[type, Callable[[StatePickler, Any], Any]] = {}
         self._of_notebook: dict[type, bool] = {}
         self._shapes: dict[type, instances.Shape] = {}
-        self._reducers: dict[type, Any] = {}
+        # The entry of each class in the dispatch table, and whether `object` has the last word on its instances.
+        self._reducers: dict[type, tuple[Any, bool]] = {}
         self._walked: frozenset[int] | None = None
         # The pickle may be loaded at any later time, when its old copy of a class must not overwrite the session's.
         self._finds_classes = False
@@ -169,6 +170,8 @@ class StatePickler(cloudpickle_package.Pickler):
         found = self._singletons.find(obj)
         if found is not None:
             return rebuild.singleton, found
+        if cls is OrderedDict and not (obj or instances.shares_attributes(obj) or vars(obj)):
+            return cls, ()  # each module of torch has ten of these, and the hook searches for slots every time
         if cls in unhooked.SHAPES and (reduced := unhooked.reduce(obj)) is not NotImplemented:
             return reduced
         if self.heap is not None and (cls is deque or cls is OrderedDict) and (items := self.heap.elements(obj)) is not None:
@@ -266,13 +269,16 @@ class StatePickler(cloudpickle_package.Pickler):
     def ordinary_or_raise(self, obj: Any) -> Any:
         cls: Any = type(obj)
         if cls in self._reducers:
-            by_type = self._reducers[cls]
+            by_type, is_usual = self._reducers[cls]
         else:
             by_type = self.dispatch_table.get(cls)
             if getattr(by_type, "__globals__", None) is self.namespace and cls.__flags__ & _HEAP_TYPE:
                 by_type = None  # what the notebook registered with copyreg would run on other hosts
-            self._reducers[cls] = by_type
+            is_usual = by_type is None and _is_usual(cls)
+            self._reducers[cls] = by_type, is_usual
         shared = instances.shares_attributes(obj)
+        if is_usual and not shared:
+            return obj.__reduce_ex__(5)
         if shared and by_type is None and (of_class := pickle_hooks.shared_with_class(obj)) is not None:
             return of_class
         if shared and dictionaries.can_be_set(cls):
@@ -389,6 +395,12 @@ def _take(sink: Any, buffer: pickle.PickleBuffer) -> bool:
         return bool(sink.take(buffer))
     sink.buffers.append(view)
     return False
+
+
+def _is_usual(cls: Any) -> bool:
+    """Whether the reduce value of `object` is right as it is, as for the thousands of parts of a figure or a model."""
+    has_own_way = any(name in vars(base) for base in cls.__mro__[:-1] for name in ("__reduce__", "__reduce_ex__", "__getattr__"))
+    return not (has_own_way or _answers_for_its_class(cls) or hook_calls.has_foreign_hooks(cls)) and isinstance(cls.__new__, _BUILTIN_NEW)
 
 
 def _reduce_value(obj: Any) -> Any:

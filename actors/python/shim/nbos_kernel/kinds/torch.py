@@ -7,6 +7,7 @@ A tensor in the middle of a computation keeps its value everywhere; ``torch_hist
 from __future__ import annotations
 
 import bisect
+import ctypes
 import pickle
 import sys
 from collections.abc import Callable
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
     from nbos_kernel.graph.reach import Search
     from nbos_kernel.graph.walk import Walker
 
+_FEW_BYTES = BUFFER_MIN // 4
 # What a tensor may be asked for, where it stays.
 _LOOKS = frozenset(
     "shape dtype ndim size numel dim nelement element_size nbytes itemsize item tolist numpy T mT H mean sum std var min max argmin "
@@ -87,7 +89,7 @@ class Tensor(Kind):
                 content: Any = TWINS.version(storage)
             else:
                 holders = storage.nbytes() < BUFFER_MIN and torch_small.holders_of(tensor)
-                content = storage.data_ptr(), holders, HOMES.of(storage), storage.nbytes() and digest(arrays.bytes_for_now(storage))
+                content = storage.data_ptr(), holders, HOMES.of(storage), storage.nbytes() and digest(_content(storage))
             layout = id(tensor.dtype), tensor.storage_offset(), *tensor.shape, *tensor.stride(), tensor.is_conj(), tensor.is_neg()
             return content, layout, tensor.requires_grad, tensor.grad, tensor._base, _attributes(tensor)
 
@@ -171,7 +173,7 @@ class Storage(Kind):
             if lender is not None:
                 return tensors.borrow, (lender, storage.data_ptr() - arrays.address(lender), storage.nbytes())
         here = storage if storage.device.type == "cpu" else storage.cpu()
-        content = pickle.PickleBuffer(arrays.bytes_for_now(here)) if here.nbytes() else b""
+        content = pickle.PickleBuffer(_content(here)) if here.nbytes() else b""
         position = HOMES.of(storage)
         if position is not None:
             return tensors.of_device, (content, storage.nbytes(), position)
@@ -352,6 +354,13 @@ def _identity(storage: Any) -> int:
     """A number that storages with the same memory have. The address of a GPU's memory changes when it has been away."""
     device = storage.device.type
     return int(TWINS.place(storage)[0]._cdata if device == "cuda" else device != "meta" and storage.data_ptr())
+
+
+def _content(storage: Any) -> Any:
+    """A copy of a few bytes is made ten times as fast as an array over them."""
+    if storage.nbytes() < _FEW_BYTES and storage.device.type == "cpu" and storage.data_ptr():
+        return bytearray(ctypes.string_at(storage.data_ptr(), storage.nbytes()))
+    return arrays.bytes_for_now(storage)
 
 
 def _share(walker: Walker, storage: Any, pointer: int) -> None:

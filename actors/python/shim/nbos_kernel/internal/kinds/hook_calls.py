@@ -12,7 +12,7 @@ import logging
 import operator
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from types import CodeType, FunctionType
 from typing import Any, NamedTuple
 
@@ -26,6 +26,8 @@ from nbos_kernel.settings.modules import is_made_here
 _HOOKS = ("__reduce_ex__", "__reduce__", "__getstate__")
 # The state lies so many tuples and dictionaries deep in a reduce value.
 _LEVELS = 3
+# Kinds enter a function here that gives the same answer as the slow hook of a compiled class.
+QUICK: dict[type, Callable[[Any], Any]] = {}
 
 
 class _Edits(NamedTuple):
@@ -38,8 +40,10 @@ class _Edits(NamedTuple):
 
 def reduce_value(obj: Any, protocol: int = 5) -> Any:
     cls: Any = type(obj)
-    if not _has_foreign_hooks(cls):
+    if not has_foreign_hooks(cls):
         return obj.__reduce_ex__(protocol)
+    if cls in QUICK:
+        return QUICK[cls](obj)
     if (edits := _edits(cls)) is None or type(own := instances.attributes_of(obj)) is not dict:
         return _quietly(obj, protocol)
     before, answer = own.copy(), None
@@ -68,7 +72,7 @@ def methods(cls: type, starts: tuple[str, ...]) -> Iterator[tuple[CodeType, list
 
 
 @functools.lru_cache(maxsize=4096)
-def _has_foreign_hooks(cls: type) -> bool:
+def has_foreign_hooks(cls: type) -> bool:
     return any(library_of(it) or is_made_here(it) for it in cls.__mro__[:-1] if not vars(it).keys().isdisjoint(_HOOKS))
 
 
