@@ -65,7 +65,10 @@ pub(super) fn serve(request: Object) -> Result<Owned> {
             let numbers = scan.as_ref().map_or(&state.numbers, |scan| &scan.numbers);
             return list(integers(argument).filter_map(|it| Some(split(numbers.near(it as usize)?).0)));
         }
-        (b"addresses", _) => return addresses(argument, request.list_item(2)?.class(), request.list_item(3)?.class()),
+        (b"addresses", _) => {
+            let (tuple, dict) = (request.list_item(2)?.class(), request.list_item(3)?.class());
+            return addresses(argument, tuple, dict, index(request.list_item(4)?)? != 0);
+        }
         (b"inline", _) => inline::switch_on(index(argument)?, index(request.list_item(2)?)?, request.list_item(3)?),
         (b"fold", None) => return inline::fold_below(request),
         (b"reachable", None) => return reachable(&state.numbers, request),

@@ -175,22 +175,27 @@ impl<'a> Fingerprint<'a> {
 
 /// Eight bytes for each object of a list, which sign the addresses that it holds. A `tuple` stands for its items, such as the cells of a closure.
 ///
-/// The held objects are not read, so this is fast enough for all tables of a large library.
-pub(super) fn addresses(holders: Object, tuple: Object, dict: Object) -> Result<Owned> {
+/// The held objects are not read, and neither is the table of a dictionary with a version. So this is fast enough for a large library.
+pub(super) fn addresses(holders: Object, tuple: Object, dict: Object, has_versions: bool) -> Result<Owned> {
     let (mut signatures, mut held) = (Vec::new(), Vec::new());
     let count = holders.list_len();
+    let version = |it: Object| (has_versions && it.class() == dict).then(|| it.version()).flatten();
     for index in 0..count {
         let later = |steps: usize| holders.list_item((index + steps).min(count - 1));
         prefetch(later(2 * SOON)?.address());
         prefetch(later(2 * SOON)?.address() + TABLE_AT);
         match later(SOON)? {
-            it if it.class() == dict => it.prefetch_items(true),
+            it if it.class() == dict && version(it).is_none() => it.prefetch_items(true),
             it if it.class() == tuple => {
                 (0..it.tuple_len()).try_for_each(|at| it.tuple_item(at).map(|item| prefetch(item.address())))?;
             }
             _ => {}
         }
         let it = holders.list_item(index)?;
+        if let Some(version) = version(it) {
+            signatures.try_push(version.to_le_bytes())?;
+            continue;
+        }
         let (mut at, mut pair, mut signature) = (0, [it; 2], 0);
         while it.next_pair(&mut at, &mut pair).is_ok() {
             signature = mix(

@@ -208,6 +208,13 @@ impl Object {
         (if is_dict { [2, 4, 5] } else { [2, 3, 4] }).map(|at| unsafe { word(self.address(), at) })
     }
 
+    /// The version of a `dict` that has its own keys. One that shares them with other instances is written without a new version.
+    #[inline(always)]
+    pub(super) fn version(self) -> Option<u64> {
+        // SAFETY: the shim asks for versions only after `compat/tables.py` has checked these fields.
+        unsafe { (word(self.address(), 5) == 0).then(|| word(self.address(), 3) as u64) }
+    }
+
     /// The items of a `list`, or the values of a `dict`. Every change of its keys writes one of them, or changes its length.
     #[inline(always)]
     pub(super) fn table(self, is_dict: bool) -> Range<usize> {

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ctypes
+import itertools
 import sys
 from typing import Any
 
@@ -37,4 +38,23 @@ def _is_known() -> bool:
     return all(map(_has_its_values, (dict(enumerate(items)), dict(zip("abc", items)), vars(record))))
 
 
-IS_KNOWN = _is_known()
+def _has_versions() -> bool:
+    """Up to Python 3.13, each change gives a dictionary a number that no other has had (PEP 509)."""
+    if sys.implementation.name != "cpython" or sys.version_info >= (3, 14) or dict.__basicsize__ != 48:
+        return False
+    table: dict[str, Any] = {}
+    seen = set()
+    for change in ("global a; a = 1", "global a; a = 2", "global a; del a", "globals().update(a=1)", "globals().popitem()"):
+        exec(change, table)
+        seen.add(_words(id(table), 4)[3])
+        table.get("a")
+        seen.add(_words(id(table), 4)[3])
+    return len(seen) == 5 and not _words(id(table), 6)[5]
+
+
+def version(table: dict[Any, Any]) -> int:
+    """This number changes with a module's dictionary, or with ``sys.modules``. If Python cannot tell, it changes with each call."""
+    return ctypes.c_uint64.from_address(id(table) + 24).value if HAS_VERSIONS and type(table) is dict else next(_UNKNOWN)
+
+
+IS_KNOWN, HAS_VERSIONS, _UNKNOWN = _is_known(), _has_versions(), itertools.count(-1, -1)

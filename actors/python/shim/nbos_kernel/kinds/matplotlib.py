@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 import matplotlib
 
+from nbos_kernel.compat import tables
 from nbos_kernel.internal.kinds.attributes import Recent
 from nbos_kernel.internal.objects.layouts import SignedByAttributes
 from nbos_kernel.objects.classify import ATOMS
@@ -290,10 +291,15 @@ def _tables() -> dict[tuple[str, str], Any]:
 @functools.lru_cache(maxsize=1)
 def _homes(_user: object) -> dict[int, tuple[str, str]]:
     """Libraries offer their colour maps in a module ``cm``. One that a variable names is the notebook's own data."""
-    homes = [name for name in list(sys.modules) if str(name).endswith(".cm") and library_of(sys.modules[name], frozenset())]
+    homes = _named_cm(tables.version(sys.modules))
     named = set(map(id, Context.namespace.values()))
     found = ((home, *it) for home in homes if not Context.has_older_nodes for it in list(vars(sys.modules[home]).items()))
     return {id(it): (home, key) for home, key, it in found if type(it).__module__ == "matplotlib.colors" and id(it) not in named}
+
+
+@functools.lru_cache(maxsize=1)
+def _named_cm(_version: int) -> list[str]:
+    return [name for name in list(sys.modules) if str(name).endswith(".cm") and library_of(sys.modules[name], frozenset())]
 
 
 @functools.lru_cache(maxsize=1)

@@ -9,11 +9,12 @@ few that fall outside it, the ``exports`` of packages, and their ``markers``.
 from __future__ import annotations
 
 import datetime
+import functools
 import sys
 from types import ModuleType
 from typing import Any
 
-from nbos_kernel.compat import cloudpickle
+from nbos_kernel.compat import cloudpickle, tables
 from nbos_kernel.internal.objects import exports, markers
 from nbos_kernel.objects.originals import ORIGINALS
 
@@ -50,6 +51,7 @@ class Singletons:
         self.of_libraries: dict[Any, Any] = {}
         self._by_module: dict[str, dict[int, str]] = {}
         self._by_class: dict[type, frozenset[int]] = {}
+        self._by_home: dict[str, list[int]] = {}
         self._named: dict[int, tuple[str, str]] = {}
         if sys.version_info < (3, 11):  # later versions have it as an attribute of the module
             self._named[id(datetime.timezone.utc)] = ("datetime", "timezone.utc")
@@ -68,7 +70,7 @@ class Singletons:
             return named
         if (cls := type(obj)) not in self._by_class:
             self._by_class[cls] = frozenset(self.of_class(cls))
-        if id(obj) not in self._by_class[cls] and cls is not object and not exports.has_name(obj):
+        if id(obj) not in self._by_class[cls] and cls is not object and not (callable(obj) and exports.has_name(obj)):
             return None
         home: Any = getattr(cls, "__module__", None)
         name = self._of_module(home).get(id(obj))
@@ -81,8 +83,11 @@ class Singletons:
         """The identities of those that the module of this class holds."""
         if cls is object:
             return list(markers.places())
-        home: Any = getattr(cls, "__module__", None)
-        return [key for key, name in self._of_module(home).items() if _is_of_library(home, name)] + list(exports.of(home))
+        if not isinstance(home := getattr(cls, "__module__", None), str):
+            return []
+        if home not in self._by_home:
+            self._by_home[home] = [*(key for key, name in self._of_module(home).items() if _is_of_library(home, name)), *exports.of(home)]
+        return self._by_home[home]
 
     def of_any_class(self) -> list[int]:
         """The identities of the others, and of the objects that patches have replaced."""
@@ -92,7 +97,8 @@ class Singletons:
         if not isinstance(home, str) or home in ("__main__", "builtins") or home in cloudpickle.PICKLE_BY_VALUE_MODULES:
             return {}
         if home not in self._by_module:
-            self._by_module[home] = _instances(home)
+            module = sys.modules.get(home)
+            self._by_module[home] = _instances(home, tables.version(vars(module))) if isinstance(module, ModuleType) else {}
         return self._by_module[home]
 
 
@@ -101,12 +107,10 @@ def _is_of_library(home: str, name: str) -> bool:
     return not ORIGINALS.known(home, name) and (home, name) not in REPLACED
 
 
-def _instances(module_name: str) -> dict[int, str]:
-    module = sys.modules.get(module_name)
-    if not isinstance(module, ModuleType):
-        return {}
+@functools.lru_cache(maxsize=1024)
+def _instances(module_name: str, _version: int) -> dict[int, str]:
     return {
         id(value): name
-        for name, value in list(vars(module).items())
+        for name, value in list(vars(sys.modules[module_name]).items())
         if getattr(type(value), "__module__", None) == module_name and (module_name, name) not in _NOT_ONE
     }

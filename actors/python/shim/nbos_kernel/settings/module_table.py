@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import functools
 import sys
 from types import ModuleType
 from typing import Any
 
+from nbos_kernel.compat import tables
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.settings.modules import is_own_module
@@ -27,8 +29,8 @@ class ModuleTable(Setting):
             self._seen = dict(sys.modules)
 
     def read(self) -> tuple[Any, ...]:
-        gone = {name for name in self._seen if name not in sys.modules} | {name for name, there in self._now if not there}
-        blocked = [name for name, it in list(sys.modules.items()) if it is None]
+        gone = (self._seen.keys() - sys.modules.keys()) | {name for name, there in self._now if not there}
+        blocked = _blocked(tables.version(sys.modules))
         self._replaced = {name: it for name, it in self._replaced.items() if _stands_in(name, it)}
         others = [(name, (sys.modules[name],)) for name in self._replaced]
         return (*((name, False) for name in sorted(gone) if name not in sys.modules), *((name, None) for name in blocked), *others)
@@ -54,6 +56,11 @@ class ModuleTable(Setting):
                 sys.modules.pop(name, None)
             else:
                 self._replaced[name], sys.modules[name] = sys.modules.get(name), there[0]
+
+
+@functools.lru_cache(maxsize=1)
+def _blocked(_version: int) -> list[str]:
+    return [name for name, it in list(sys.modules.items()) if it is None]
 
 
 def _stands_in(name: str, before: Any) -> bool:

@@ -21,7 +21,7 @@ from types import BuiltinFunctionType, CellType, CodeType, FunctionType, ModuleT
 from typing import Any
 
 import nbos_kernel
-from nbos_kernel.compat import cloudpickle
+from nbos_kernel.compat import cloudpickle, tables
 from nbos_kernel.compat.torch import is_of_compiler
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import is_a
@@ -157,6 +157,7 @@ class Modules(Setting):
     def __init__(self) -> None:
         self._known = set(sys.modules)
         self._bound: dict[str, int] = {}
+        self._version = 0
         # The names of each tracked module in `sys.modules`, and how many modules that are.
         self._names: dict[int, tuple[str, ...]] = {}
         self._listed = 0
@@ -168,14 +169,17 @@ class Modules(Setting):
         self._fresh = False
         if len(sys.modules) == len(self._known) and not (scope.reaches(_BY_NAME) and self._is_rebound()):
             return
-        for name, module in list(sys.modules.items()):
-            if (name not in self._known or self._bound.get(name, id(module)) != id(module)) and is_own_module(name, module):
+        for name, module in [it for it in list(sys.modules.items()) if self._bound.get(it[0]) != id(it[1])]:
+            if (name not in self._known or name in self._bound) and is_own_module(name, module):
                 TRACKED.track(module)
                 self._fresh = True
         self._settle()
 
     def _is_rebound(self) -> bool:
         """Large libraries have thousands of modules, so no Python code runs for each."""
+        if self._version == (version := tables.version(sys.modules)):
+            return False
+        self._version = version
         return list(sys.modules) != list(self._bound) or list(map(id, list(sys.modules.values()))) != list(self._bound.values())
 
     def hot(self, member: str, scope: Scope) -> bool:
@@ -224,8 +228,8 @@ class Modules(Setting):
             sys.modules.pop(name, None)
 
     def _settle(self) -> None:
-        self._known = set(sys.modules)
-        self._bound = {name: id(module) for name, module in list(sys.modules.items())}
+        now = sys.modules.copy()
+        self._known, self._bound = set(now), dict(zip(now, map(id, now.values())))
         self._names = _bound_names()
         self._listed = len(TRACKED.by_id)
 

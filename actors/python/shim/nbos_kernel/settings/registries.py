@@ -17,7 +17,7 @@ import types
 from collections.abc import Callable
 from typing import Any
 
-from nbos_kernel.compat import stdlib
+from nbos_kernel.compat import stdlib, tables
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.pins import Placeholder
 from nbos_kernel.settings.decimals import DecimalContext
@@ -82,13 +82,15 @@ class AbstractBases(Setting):
 
     def __init__(self) -> None:
         self._bases: set[type] = set()
+        # By name, the versions of the modules whose classes are among these.
+        self._searched: dict[str, int] = {}
         # A library's class travels only with a base beside which a cell has named it. Imports register the others.
         self._named: set[tuple[type, type]] = set()
 
     def look(self, scope: Scope) -> None:
         if scope.reaches(self.calls):
             for name in (*scope.names, "collections.abc", "numbers", "io", "os", "contextlib", "typing", "importlib.abc"):
-                self._add(sys.modules.get(name))
+                self._add(name)
             for base in (it for it in self._bases if {"register", it.__name__} <= scope.names):
                 self._named.update((base, it) for it in stdlib.registered_with(base) if it.__name__ in scope.names and is_plain(it))
             self._now = self.read()
@@ -105,8 +107,9 @@ class AbstractBases(Setting):
         """The registry runs no code of its classes."""
         return scope.reaches(self.calls)
 
-    def _add(self, module: Any) -> None:
-        if is_a(module, types.ModuleType):
+    def _add(self, name: str) -> None:
+        if is_a(module := sys.modules.get(name), types.ModuleType) and self._searched.get(name) != (now := tables.version(vars(module))):
+            self._searched[name] = now
             self._bases |= {it for it in list(vars(module).values()) if is_a(it, abc.ABCMeta) and not is_made_here(it)}
 
     def write(self, value: tuple[Any, ...]) -> None:

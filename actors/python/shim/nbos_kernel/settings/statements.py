@@ -44,6 +44,8 @@ _ATTRIBUTES = frozenset({"LOAD_ATTR", "LOAD_METHOD"})
 _SETS = frozenset({"STORE_ATTR", "DELETE_ATTR"})
 _CALLS = frozenset("CALL CALL_KW CALL_METHOD CALL_FUNCTION CALL_FUNCTION_KW".split())
 _IMPORT = dis.opmap["IMPORT_NAME"]
+_RETURNS = re.compile(b"[%s]" % re.escape(bytes(it for name, it in dis.opmap.items() if name.startswith("RETURN_"))))
+_WITH_CONSTANT = frozenset(map(dis.opmap.get, ("LOAD_CONST", "RETURN_CONST")))
 _NEW_LOCALS = 2  # CO_NEWLOCALS: the code of a function, and not that of a class
 
 Steps = list[dis.Instruction]
@@ -136,9 +138,14 @@ def _copies(step: dis.Instruction) -> bool:
 @functools.lru_cache(maxsize=4096)
 def returns_nothing(code: CodeType) -> bool:
     """Whether each way out of a function gives None: such a function is called for its effect."""
-    steps = steps_of(code)
-    ends = [it if it.opname == "RETURN_CONST" else before for before, it in zip([_END, *steps], steps) if it.opname.startswith("RETURN_")]
-    return all(it.opname in ("LOAD_CONST", "RETURN_CONST") and it.argval is None for it in ends)
+    # This reads the bytes, because `dis` takes milliseconds for a long function.
+    operations, arguments = code.co_code[::2], code.co_code[1::2]
+    for end in _RETURNS.finditer(operations):
+        at = end.start() - (operations[end.start()] not in _WITH_CONSTANT)
+        index = arguments[at] + (arguments[at - 1] << 8 if operations[at - 1] == dis.EXTENDED_ARG else 0)
+        if operations[at] not in _WITH_CONSTANT or code.co_consts[index] is not None:
+            return False
+    return True
 
 
 def only_imports(code: CodeType) -> set[str]:

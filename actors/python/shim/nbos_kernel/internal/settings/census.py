@@ -21,6 +21,7 @@ from dataclasses import dataclass, field
 from types import FunctionType, GeneratorType, MethodWrapperType, ModuleType
 from typing import Any, NamedTuple
 
+from nbos_kernel.compat import tables
 from nbos_kernel.compat.numpy import global_generator
 from nbos_kernel.internal.objects import scanner
 from nbos_kernel.internal.settings import contents
@@ -383,7 +384,7 @@ def _sign(lives: list[Any]) -> bytes:
     """Eight bytes for each. The copies keep the signed addresses from being used again."""
     if scanner.IS_LOADED:
         with suppress(scanner.Refused):
-            return bytes(scanner.call(b"addresses", lives, (), {}))
+            return bytes(scanner.call(b"addresses", lives, (), {}, tables.HAS_VERSIONS))
     inside = (gc.get_referents(*it) if type(it) is tuple else gc.get_referents(it) for it in lives)
     keys = (dict.keys(it) if is_a(it, dict) else () for it in lives)
     return b"".join(hash((*map(id, a), *map(id, b))).to_bytes(8, "little", signed=True) for a, b in zip(inside, keys))

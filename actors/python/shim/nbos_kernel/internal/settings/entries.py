@@ -30,9 +30,8 @@ class Entries:
     def extend(self, modules: Iterable[Row]) -> None:
         """The table of ``copyreg`` is found in the modules that import it."""
         for module in [it for it in modules if it.key not in APART]:
-            for name, it in module.copy.items():
-                is_table = is_a(it, dict) and type(name) is str and name[:2] != "__"
-                if is_table and not verdicts.is_named_as_own(name) and not ORIGINALS.known(module.key, name):
+            for name, it in [item for item in module.copy.items() if issubclass(type(item[1]), dict)]:
+                if type(name) is str and name[:2] != "__" and not verdicts.is_named_as_own(name) and not ORIGINALS.known(module.key, name):
                     self._tables.setdefault(id(it), (it, module.key, name))
 
     def added(self) -> Iterator[Change]:
