@@ -241,6 +241,9 @@ impl Process {
     /// The guard stops the process of a running cell when its permit is over. A process that is about to be killed stays stopped.
     pub(super) fn prepare(&mut self, cx: &Context, core: &Core, actions: &[Action]) {
         self.lowered.take_if(|_| !core.gives_way());
+        if let Some(lowered) = self.lowered.as_mut().filter(|_| core.state().running().is_some()) {
+            lowered.note_cell(now());
+        }
         let is_killed = |action: &Action| matches!(action, Action::Child(ChildCommand::Kill));
         let pid = self.pid().filter(|_| !actions.iter().any(is_killed));
         let limit = pid.zip(core.runs_until());

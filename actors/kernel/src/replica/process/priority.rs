@@ -13,7 +13,7 @@ use crate::core::Micros;
 /// The process then gets a tenth of a core that a cell wants too. With less, it might seem to hang on a full machine.
 const NICE: i32 = 10;
 
-/// A load that lasts so long enters the idle class, and is then looked at so often.
+/// A load enters the idle class after so long at the latest, and is then looked at so often.
 const LOOK_EVERY: Micros = 300_000;
 
 /// A tenth of the time between two looks, in the hundredths of a second that proc(5) counts.
@@ -21,6 +21,9 @@ const LEAST_TICKS: u64 = 3;
 
 /// A process that has starved in the idle class stays out of it for so long.
 const AFTER_STARVING: Micros = 5_000_000;
+
+/// A load may starve for so long while the session's own cells run. This is a quarter of the time after which it would seem to hang.
+const PATIENCE: Micros = 30_000_000;
 
 /// Linux lets a process take its priority back only with `CAP_SYS_NICE` or `RLIMIT_NICE`. Without them a standby stays as it is, because it
 /// may become the executor. The value belongs to a thread, so a thread of its own can try it.
@@ -40,6 +43,9 @@ pub(super) struct Lowered {
     /// The number is the process's processor time at the last look.
     idle: Option<(IdleClass, u64)>,
     pub(super) due: Micros,
+    since: Micros,
+    /// A cell of the session has run since the last look, within the [`PATIENCE`].
+    is_beside_cell: bool,
 }
 
 impl Lowered {
@@ -52,17 +58,30 @@ impl Lowered {
             before,
             idle: None,
             due: now + LOOK_EVERY,
+            since: now,
+            is_beside_cell: false,
         })
     }
 
-    /// The idle class gets next to nothing of a full machine, so the process is in it only while it gets its tenth there.
+    /// A cell of the session runs, on whichever host.
+    pub(super) fn note_cell(&mut self, now: Micros) {
+        if now < self.since + PATIENCE {
+            if self.idle.is_none() && !self.is_beside_cell {
+                self.look(now);
+            }
+            self.is_beside_cell = true;
+        }
+    }
+
+    /// The idle class gets next to nothing of a full machine, so the process leaves it when it gets less than its tenth.
     pub(super) fn look(&mut self, now: Micros) {
         let pid = self.group.as_raw_nonzero().get().cast_unsigned();
         let (wants_core, ticks) = processor_use(pid).unwrap_or_default();
+        let is_patient = std::mem::take(&mut self.is_beside_cell);
         self.due = now + LOOK_EVERY;
         match &mut self.idle {
             None => self.idle = IdleClass::enter(pid).map(|class| (class, ticks)),
-            Some((_, before)) if wants_core && ticks < *before + LEAST_TICKS => {
+            Some((_, before)) if wants_core && !is_patient && ticks < *before + LEAST_TICKS => {
                 (self.idle, self.due) = (None, now + AFTER_STARVING);
             }
             Some((_, before)) => *before = ticks,
