@@ -5,11 +5,9 @@ A library knows its marker by identity, so a marker travels by its name. Its cla
 
 from __future__ import annotations
 
-import operator
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
-from itertools import compress, repeat
 from types import ModuleType
 from typing import Any
 
@@ -44,16 +42,8 @@ def _is_library(home: Any) -> bool:
 
 
 def _markers(module: ModuleType, home: str) -> Iterator[tuple[str, object]]:
-    """Large libraries have hundreds of thousands of attributes, so Python code runs only for classes and markers."""
-    names = vars(module).copy()
-    classes = list(map(type, names.values()))
-    are_wanted = map(operator.or_, map(operator.is_, classes, repeat(object)), map(issubclass, classes, repeat(type)))
-    for name, value in compress(names.items(), are_wanted):
+    for name, value in list(vars(module).items()):
         if type(value) is object:
             yield name, value
-        elif (own := type.__getattribute__(value, "__dict__")).get("__module__") == home and _has_marker(own):
+        elif issubclass(type(value), type) and (own := type.__getattribute__(value, "__dict__")).get("__module__") == home:
             yield from ((f"{name}.{key}", it) for key, it in list(own.items()) if type(it) is object)
-
-
-def _has_marker(names: Any) -> bool:
-    return id(object) in map(id, map(type, list(names.values())))

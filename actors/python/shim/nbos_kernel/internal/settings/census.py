@@ -25,7 +25,7 @@ from nbos_kernel.compat import tables
 from nbos_kernel.compat.numpy import global_generator
 from nbos_kernel.internal.objects import scanner
 from nbos_kernel.internal.settings import contents
-from nbos_kernel.objects.classify import is_a
+from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.objects.libraries import KNOWN, library_of
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.settings import collector, holders
@@ -259,16 +259,19 @@ class Census:
                 if depth == _DEEPEST:
                     continue
                 if how == CONTENT:
-                    if len(items := row.copy[None]) <= _LONG:
+                    if len(items := row.copy[None]) <= _LONG and not ATOMS.issuperset(map(type, items)):
                         whole = anchor or ((parent, key) if live is None else (row, None))
                         work += [(row, None, item, whole, depth + 1) for item in items if is_holder[type(item)] and not is_a(item, type)]
                 elif parent is None or len(row.copy) <= _LONG:
                     has_closures = parent is None or how == CELL
                     for name, value in row.copy.items():
-                        cls = type(value)
-                        if _has_state(value, name, has_closures) if cls is FunctionType else is_holder[cls] and _leads_on(name):
-                            if id(value) not in known and (cls is not tuple or anchor):
+                        if (cls := type(value)) is FunctionType:
+                            # Most values are plain methods, for which a call would take most of the time.
+                            may_lead = has_closures or value.__closure__ or (type(name) is str and name == "__init__")
+                            if may_lead and id(value) not in known and _has_state(value, name, has_closures):
                                 work.append((row, name, value, anchor, depth + 1))
+                        elif is_holder[cls] and id(value) not in known and (cls is not tuple or anchor) and _leads_on(name):
+                            work.append((row, name, value, anchor, depth + 1))
         _sign_new(block)
 
 
@@ -310,6 +313,10 @@ def _parts(it: Any) -> list[tuple[str, Any]]:
         return [(CONTENT, None)] if gc.is_tracked(it) else []
     if cls is dict or cls is list:
         return [(ITEM if cls is dict else CONTENT, it)] if len(it) <= _TOO_LONG else [(LENGTH, it)]
+    if issubclass(cls, type):
+        return [(ATTRIBUTE, gc.get_referents(type.__getattribute__(it, "__dict__"))[0])] if library_of(it) else []
+    if cls is ModuleType:
+        return [(ATTRIBUTE, vars(it))]
     if cls is object:
         return [(ATTRIBUTE, None)]  # a marker, which needs only a path
     if cls is FunctionType:
@@ -327,8 +334,6 @@ def _parts(it: Any) -> list[tuple[str, Any]]:
         return [] if holders.count_in(it) is None else [(STATE, it)]
     if cls is random.Random or holders.is_of_numpy(cls):
         return [] if it is vars(random)["seed"].__self__ or it is global_generator() else [(STATE, it)]
-    if issubclass(cls, type):
-        return [(ATTRIBUTE, gc.get_referents(type.__getattribute__(it, "__dict__"))[0])] if library_of(it) else []
     base = holders.container_of(cls)
     found = [(LENGTH if base.__len__(it) > _TOO_LONG else ITEM if base is dict else CONTENT, it)] if base else []
     if issubclass(cls, random.Random):
@@ -350,6 +355,8 @@ def _copy(holder: Any, how: str, live: Any) -> dict[Any, Any]:
         return {weakref.ref(key): value for it, value in list(live.items()) if (key := it()) is not None}
     if type(live) is dict and how != LENGTH:
         return live.copy()
+    if type(live) is list and how == CONTENT:
+        return {None: tuple(live)}
     if how == ATTRIBUTE and type(live) is tuple:
         return dict(live[1])
     if how == ITEM:
