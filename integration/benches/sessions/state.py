@@ -61,6 +61,17 @@ LOOPS = {
     "a loop over objects of an earlier cell": (PARTICLES, "simulate(few), simulate(many)"),
     "a training loop": (f"import torch; N = 100\n{MAKE_MLP}", "for _ in range(40):\n" + textwrap.indent(ADAM_STEP, "    ")),
 }
+# Many short operations on all cores suffer most from other processes.
+TRAINING = """import time, torch
+model = torch.nn.TransformerEncoder(torch.nn.TransformerEncoderLayer(128, 4, 256, batch_first=True), 3)
+optimizer, inputs = torch.optim.AdamW(model.parameters()), torch.rand(8, 32, 128)
+def train():
+    began = time.perf_counter()
+    for _ in range(30):
+        model(inputs).sum().backward(), optimizer.step(), optimizer.zero_grad()
+    print(time.perf_counter() - began)
+"""
+BESIDE = ("the standbys' imports", "the check of copies", "the copies of 100 MB from the cell before")
 
 TABLES = {
     "Results": ["what", "result", "at most", ""],
@@ -205,6 +216,13 @@ class Bench:
             plain.delete()
             nbos.delete()
 
+    def background(self) -> None:
+        """The other parts let nbos finish its own work first, which no user does."""
+        rounds = [[trainings(server) for server in (self.plain, self.nbos)] for _ in range(3)]
+        for at, name in enumerate(BESIDE):
+            plain, nbos = (statistics.median(it[side][at] for it in rounds) for side in (0, 1))
+            self.target(f"a training beside {name}, to the plain server's {plain:.2f} s", nbos / plain, 1.03)
+
     def both(self, code: str) -> list[Kernel]:
         """A kernel on the plain server and one on nbos, which have run this code."""
         kernels = [Kernel(self.plain), Kernel(self.nbos)]
@@ -246,6 +264,23 @@ def own_time(kernel: Kernel, code: str) -> float:
     return float(reply.stdout)
 
 
+def trainings(server: Server) -> list[float]:
+    """The seconds of a training by its own clock, beside each kind of work in `BESIDE`."""
+    kernel = Kernel(server)
+    first = kernel.run_all([TRAINING, "train()"])[-1]
+    # A kernel that is asked all the time begins no check, so the standbys finish alone.
+    for _ in range(30):
+        kernel.run("pass")
+        time.sleep(0.5)
+    time.sleep(2)
+    second = kernel.run("train()")
+    server.rest()
+    third = kernel.run_all([f"data = torch.rand({LARGE // 40})", "train()"])[-1]
+    kernel.delete()
+    server.rest()
+    return [float(it.stdout) for it in (first, second, third)]
+
+
 def wait_for_reply(kernel: Kernel, code: str = STEP) -> float:
     reply = kernel.run(code)
     kernel.server.rest()
@@ -269,6 +304,7 @@ PARTS: dict[str, tuple[str, Callable[[Bench], None]]] = {
     "arrays": ("4 GiB of arrays", Bench.arrays),
     "records": ("A million records in three lists", Bench.records),
     "loops": ("The user's own code", Bench.loops),
+    "background": ("The user's own code beside work of nbos", Bench.background),
     "starts": ("Kernel starts", Bench.starts),
     "gpu": ("Small cells on a stand-in GPU", Bench.gpu),
     "steps": ("Large steps", Bench.steps),
