@@ -209,13 +209,14 @@ def test_a_tokenizer_is_written_out_only_after_a_change_and_each_change_is_safe(
     answer = "__import__('sys').modules['nbos_kernel.internal.kinds.hook_calls'].reduce_value(cutter)"
     with moving(TOKENIZERS_PARALLELISM="false") as session:
         session.run(TOKENIZER.format(model).replace("BPETrainer", "BpeTrainer"), "cutter.get_vocab_size()")
-        assert session.run(f"{answer} is (cutter.encode(cutter.id_to_token(10)), {answer})[1]") == "True"
-        asking = "print(cutter.to_str())"
+        assert session.run(f"{answer} is (cutter.encode(cutter.id_to_token(0)), {answer})[1]") == "True"
+        # The library's own pickle rounds the last digit of some Unigram scores, so a copy by it is what a standby must have.
+        copying = "import pickle; print(pickle.loads(pickle.dumps(cutter)).to_str())"
         for change in RETUNINGS:
-            before = session.run(asking)
+            before = session.run(copying)
             session.run(change)
             assert session.manifest.follow(session.there) == []
-            assert session.there.execute(asking).text.strip() == session.run(asking) != before, change
+            assert session.there.execute("print(cutter.to_str())").text.strip() == session.run(copying) != before, change
 
 
 def test_a_library_is_not_pinned_because_numba_compiles_its_function(tmp_path):
