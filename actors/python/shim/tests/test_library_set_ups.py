@@ -114,6 +114,15 @@ class App(metaclass=Single):
     def attach(self, it): self.front = it
 class begin:
     def __init__(self): App().attach(Screen(7))
+class Desk:
+    def __init__(self): self.put(Screen(0))
+    def put(self, it): self._top = it
+_desk = None
+def desk():
+    global _desk
+    if _desk is None: _desk = Desk()
+    return _desk
+def open_desk(): desk()
 def pose(count=0):
     sys.modules["other_name"] = sys.modules[__name__]
     copyreg.pickle(Screen, lambda it: (int, (it.width,)))
@@ -148,6 +157,7 @@ def watch(): sys.meta_path.insert(0, Hook)
 EFFECTS = {
     "an object in a private table": ("lib.start('wide')", "lib.screen().width, lib.spare().process == str(lib.os.getpid())"),
     "a part of a single object": ("lib.begin();", "lib.App().front.width"),
+    "not a part that the constructor sets": ("lib.open_desk()", "lib.desk()._top.process == str(lib.os.getpid())"),
     "entries of known tables": ("lib.pose()", "import copy, other_name; other_name is lib, copy.copy(lib.Screen(3))"),
     "a magic": ("del lib\n%load_ext lib\n%size wide", "%size"),
     "a formatter": ("lib.frame('>')", "1 + 1"),

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from types import CodeType, MappingProxyType
 from typing import Any
 
-from nbos_kernel.internal.settings import verdicts, writers
+from nbos_kernel.internal.settings import makers, verdicts, writers
 from nbos_kernel.internal.settings.census import Change, Row
 from nbos_kernel.internal.settings.verdicts import Evidence, Verdict
 from nbos_kernel.objects.classify import ATOMS
@@ -38,7 +38,7 @@ def changes(made: Change, rows: list[Row], cell: Evidence, is_old: Callable[[Any
             continue
         for it in map(row.change, list(row.copy)[:_MOST_PLACES]):
             is_named = type(it.key) is str and (it.key.lstrip("_") in cell.stores or it.key in keywords)
-            if row.holder is made.now and verdicts.is_stored_by(it, cell.set_up.get(made.place, ())) and verdicts.writers_of(it).takers:
+            if row.holder is made.now and _is_set_up(it, cell.set_up.get(made.place, set())):
                 yield anchored(it), Verdict.GIVEN
             elif is_named or cell.has(it.now) or row.holder is made.now and type(it.now) in ATOMS and made.how != ITEM:
                 verdict = verdicts.judge(it, cell, is_old, is_fresh=True)
@@ -70,6 +70,14 @@ def is_effect(change: Change, cell: Evidence) -> bool:
 def called(home: str, names: set[Any], cell: Evidence) -> list[CodeType]:
     """The functions of a module that the cell names, and that use one of these names."""
     return [it for it in writers.codes_of(home) if it.co_name in cell.names and it.co_name not in names and names.intersection(it.co_names)]
+
+
+def _is_set_up(part: Change, codes: set[CodeType]) -> bool:
+    """Whether a set-up call has given the part to a new object. Each process makes its own of a part that the constructor sets."""
+    if not (verdicts.is_stored_by(part, codes) and verdicts.writers_of(part).takers):
+        return False
+    cls = type(part.holder)
+    return not verdicts.is_stored_by(part, makers.called_by([(cls, None)], lambda it: it is cls))
 
 
 def _is_edited(row: Row, parent: Row, cell: Evidence) -> bool:
