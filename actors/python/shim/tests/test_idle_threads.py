@@ -38,9 +38,46 @@ def rests(session):
 )
 def test_a_cell_beside_idle_threads_looks_only_at_its_own_variables(start):
     with moving() as session:
-        assert "rows" in session.run(ROWS, start, "%nbos why")
+        session.run(ROWS, start)
         rests(session)
         session.run("if 'pool' in dir(): pool.shutdown()")
+
+
+POOL = "import concurrent.futures as futures, threading; pool = futures.ThreadPoolExecutor(2)"
+
+
+def test_a_cell_that_gives_work_to_a_pool_looks_only_at_what_it_can_reach():
+    with moving() as session:
+        session.run(ROWS, POOL, "pool.submit(len, '').result()")
+        until(lambda: "rows" not in session.run("pool.submit(len, '').result()", "%nbos why"))
+
+
+@pytest.mark.parametrize(
+    ("before", "cell"),
+    [
+        ("def work(): rows[50_000][0] = -1", "pool.submit(work).result()"),
+        ("pass", "pool.submit(exec, 'rows[50_000][0] = -1', globals()).result()"),
+        ("def work(): rows[50_000][0] = -1; done.set(); threading.Event().wait()", "threading.Thread(target=work).start(); done.wait()"),
+        ("pool = futures.ThreadPoolExecutor(1, '', rows[50_000].__setitem__, (0, -1))", "pool.submit(len, '').result()"),
+        ("def work(): go.wait(); rows[50_000][0] = -1; done.set()\npool.submit(work); del work", "go.set(); done.wait()"),
+        (
+            "job = pool.submit(go.wait); job.add_done_callback(lambda _: (rows[50_000].__setitem__(0, -1), done.set()))",
+            "go.set(); done.wait()",
+        ),
+        (
+            "import os; r, w = os.pipe(); pool = futures.ThreadPoolExecutor(1); pool.submit(os.read, r, 1)\n"
+            "pool.submit(rows[50_000].__setitem__, 0, -1);",
+            "os.write(w, b'1'); pool.shutdown()",
+        ),
+    ],
+    ids=["task", "text", "new thread", "initializer", "earlier task", "callback", "queued method"],
+)
+def test_the_change_of_a_worker_is_in_the_cell_that_asked_for_it(before, cell):
+    with moving() as session:
+        session.run(ROWS, POOL, "go, done = threading.Event(), threading.Event()", "pool.submit(len, '').result()", before, "1 + 1")
+        assert "sent  rows" in session.run(cell, "%nbos why")
+        session.crash()
+        assert session.run("rows[50_000]") == "[-1]"
 
 
 @pytest.mark.parametrize("then", ["threading.Event().wait()", "pass"], ids=["stays", "ends"])

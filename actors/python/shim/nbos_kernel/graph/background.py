@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import threading
+import time
+import traceback
 import types
 from collections.abc import Iterator
 from typing import Any
@@ -14,12 +17,16 @@ from nbos_kernel.compat import stdlib
 from nbos_kernel.internal.graph import sleepers
 from nbos_kernel.objects.classify import ATOMS, is_a, is_notebook_class
 from nbos_kernel.settings.hooks import is_own_callback
-from nbos_kernel.settings.modules import is_made_here
+from nbos_kernel.settings.modules import TRACKED, is_made_here
 
 # Packages whose threads and tasks are the kernel's own.
 _KERNEL_PARTS = ("ipykernel", "IPython", "tornado", "zmq", "nbos_kernel", "jupyter_client", "debugpy", "_pydev")
 # The threads of these modules only wait for child processes. That of a ``%%bash`` may outlive its cell for a moment.
 _WAITERS = ("torch._inductor.compile_worker.", "asyncio.unix_events")
+# A cell waits so many seconds for its workers. Beside a thread that is awake, a look has to copy what it reads.
+_TO_PARK = 0.002
+# The key of tasks, callbacks and subshells among the clocks of threads.
+_TASKS = 0
 
 _OF_EVERY_THREAD = frozenset(vars(threading.Thread()))
 
@@ -34,24 +41,48 @@ class Background:
         self._own_threads = set(threading.enumerate())
         # The loop of the cells, for other threads that ask.
         self._loop: asyncio.AbstractEventLoop | None = None
-        # The `clocks` before the last look at everything.
-        self.looked: dict[int, object] = {}
+        # The `clocks` before the look of the last cell.
+        self._looked: dict[int, object] = {}
+        # The threads that slept outside the notebook's code when the cell first called a library. None if no such moment is known.
+        self._workers: set[int] | None = None
 
     def runs(self) -> bool:
         """Whether a thread or a task of the notebook may change variables at any moment."""
         return any(True for _ in self.threads()) or self._has_other_work()
 
     def has_run(self) -> bool:
-        """Whether they may have changed a variable since `looked`."""
-        return self.clocks() != self.looked or self._has_other_work()
+        """Whether they may have changed a variable that the cell cannot reach. Workers and new threads count as its foreign code."""
+        now, workers = self.clocks(), self._workers
+        is_same = now == self._looked if workers is None else all(now.get(it) == self._looked[it] for it in self._looked.keys() - workers)
+        return not is_same or _TASKS in now
+
+    def note_workers(self) -> None:
+        """Code of the cell is about to run, and may start or wake threads."""
+        if self._workers is None:
+            found = {id(it) for it in self.threads() if not _is_in_the_notebook(it)}
+            self._workers = found if self.clocks() == self._looked else None
+
+    def after_work(self) -> tuple[dict[int, object], bool]:
+        """The clocks, and whether threads have worked for the cell. A worker needs the interpreter once more to go back to sleep."""
+        now = self.clocks()
+        if self._workers is None or now == self._looked:
+            return now, False
+        end = time.monotonic() + _TO_PARK
+        while self.may_wake() and time.monotonic() < end:
+            time.sleep(_TO_PARK / 20)
+        return self.clocks(), True
+
+    def looked(self, clocks: dict[int, object]) -> None:
+        self._looked, self._workers = clocks, None
 
     def may_wake(self) -> bool:
         """False if they all wait until another thread gives them work, as those of an idle pool do."""
         before = self.clocks()
-        return self._has_other_work() or not all(map(sleepers.is_parked, self.threads())) or self.clocks() != before
+        return _TASKS in before or not all(map(sleepers.is_parked, self.threads())) or self.clocks() != before
 
     def clocks(self) -> dict[int, object]:
-        return {id(it): sleepers.clock_of(it) for it in self.threads()}
+        """Tasks have no clock, so they always count as having run."""
+        return {id(it): sleepers.clock_of(it) for it in self.threads()} | ({_TASKS: object()} if self._has_other_work() else {})
 
     def _has_other_work(self) -> bool:
         return bool(SUBSHELLS) or any(True for _ in self.tasks()) or bool(self.callbacks())
@@ -83,6 +114,13 @@ def _is_the_notebooks(thread: threading.Thread) -> bool:
     if str(getattr(stdlib.target_of(thread), "__module__", "")).startswith(_WAITERS):
         return False
     return not _serves_script_magics(thread) and not _has_nothing_of_the_notebook(thread)
+
+
+def _is_in_the_notebook(thread: threading.Thread) -> bool:
+    """Whether it waits inside a function of the notebook, which can go on with any variable."""
+    frame = sys._current_frames().get(thread.ident or 0)
+    spaces = (it.f_globals for it, _ in traceback.walk_stack(frame))
+    return frame is None or any(it is vars(sys.modules["__main__"]) or TRACKED.of_globals(it) is not None for it in spaces)
 
 
 def _serves_script_magics(thread: threading.Thread) -> bool:

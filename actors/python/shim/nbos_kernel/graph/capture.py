@@ -87,7 +87,7 @@ class Capture:
         self._background = Background()
         # Threads or tasks of the notebook run, as of the last time it was asked.
         self._beside_cells = False
-        # They have used the processor since a cell last ended with a look at everything.
+        # They have used the processor since the look of the last cell, and not only for the running one.
         self._have_run = False
         # Code that uses a GPU without a lease would be held back, and get one.
         self.is_gated: Callable[[], bool] = lambda: False
@@ -157,6 +157,7 @@ class Capture:
             session.places.before(self._scope())
             if self._unnamed.is_foreign or session.libraries.is_called():
                 self._unnamed.count(self._before, is_first=self._is_looked_at and not self.narrow)
+            self._background.note_workers()  # only now, because a thread that runs may let go of an object that it has changed
         self._before |= CONSTANTS.before(self._plan.codes, self._before, session)
         if session.groups.unknown:
             session.learn_those(session.groups.by_member if session.groups.cost < LEARN and not self.narrow else self._before)
@@ -193,7 +194,7 @@ class Capture:
         `Interrupted` before a chunk is sent."""
         self._session.costs.begin()
         with collector.held():
-            clocks = self._background.clocks() if self._beside_cells else {}
+            clocks, has_helpers = self._background.after_work() if self._beside_cells or not self._plain.so_far else ({}, False)
             self._note_threads()
             names = self._session.bindings.look()
             plain = not self._everything() and self._plain.ended(self._plan.names | self._before_reads, names[1], names[2])
@@ -202,7 +203,7 @@ class Capture:
                 self._session.groups.doubt()
                 self._session.groups.reach_places()
                 PLUGINS.refresh(environment.changed())
-            self._unnamed.is_foreign |= self._session.libraries.is_called()
+            self._unnamed.is_foreign |= has_helpers or self._session.libraries.is_called()
             reasons = self._variables(delta, names, plain)
             self._unnamed.after(self._plan, self._scope().names, [it for it in reasons if reasons[it] != _CHEAP])
             self._is_looked_at = True
@@ -213,17 +214,16 @@ class Capture:
                 self._step(self._work, delta)
         else:
             self._beside(delta)
-            for text in self._session.libraries.news(self._named):
-                _warn(text)
+            _warn(*self._session.libraries.news(self._named))
         self.look_at_everything = self._has_stood_by = False
         if not self.narrow:
-            self._have_run, self._background.looked = False, clocks
+            self._have_run = False
+            self._background.looked(clocks)
         while PLUGINS.notices:
             _warn(PLUGINS.notices.pop(0))
         while self._session.lost:
             _warn(self._session.lost.popitem()[1])
-        for text in self._session.stale.news.values():
-            _warn(text)
+        _warn(*self._session.stale.news.values())
         self._session.costs.end(self._session.groups, delta, reasons)
         return self._end_look(delta)
 
@@ -387,7 +387,7 @@ class Capture:
         """A thread or task that has ended since the last look may have changed variables, too."""
         before = self._beside_cells
         self._beside_cells = (before or may_be_new) and self._background.runs()
-        self._have_run = self._have_run or (self._background.has_run() if self._beside_cells else before)
+        self._have_run = self._have_run or ((before or self._beside_cells) and self._background.has_run())
 
     def _end_look(self, delta: Delta) -> Delta:
         self._session.chunks.check = _no_check  # a few megabytes at most

@@ -36,11 +36,11 @@ class Geometry(Kind):
             return None
         if id(shape) not in _SERIALS:
             _SERIALS[id(shape)] = next(_NEXT), weakref.ref(shape, functools.partial(_SERIALS.pop, id(shape)))
-        return _SERIALS[id(shape)][0], bool(shapely.is_prepared(shape))
+        return _SERIALS[id(shape)][0], bool(shapely.lib.is_prepared(shape))
 
 
 def _size(shape: Any) -> int:
-    return 16 if type(shape) is shapely.Point else 16 * int(shapely.get_num_coordinates(shape))
+    return 16 if type(shape) is shapely.Point else 16 * int(shapely.lib.get_num_coordinates(shape))
 
 
 def _column(items: list[Any]) -> Call:

@@ -46,4 +46,5 @@ def _markers(module: ModuleType, home: str) -> Iterator[tuple[str, object]]:
         if type(value) is object:
             yield name, value
         elif issubclass(type(value), type) and (own := type.__getattribute__(value, "__dict__")).get("__module__") == home:
-            yield from ((f"{name}.{key}", it) for key, it in list(own.items()) if type(it) is object)
+            if object in map(type, list(own.values())):
+                yield from ((f"{name}.{key}", it) for key, it in list(own.items()) if type(it) is object)
