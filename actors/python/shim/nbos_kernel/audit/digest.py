@@ -25,7 +25,7 @@ from nbos_kernel.internal.kinds import hints, hook_calls
 from nbos_kernel.internal.objects import exports
 from nbos_kernel.kinds import instances
 from nbos_kernel.objects.classify import covers_attributes
-from nbos_kernel.objects.digests import ADDRESS, Memory
+from nbos_kernel.objects.digests import ADDRESS, Memory, hash_of
 from nbos_kernel.objects.kind import Child, known, of_closure
 from nbos_kernel.objects.kind import full_name as _name
 from nbos_kernel.objects.pins import Placeholder, pin_of
@@ -38,7 +38,8 @@ _CLASS_NOISE = frozenset(
     "_is_protocol __parameters__ __firstlineno__ __annotate_func__ __annotations_cache__ _member_map_ _value2member_map_ "
     "__signature__".split()
 )
-_SHAPE_DEPTH = 6
+_SHAPE_DEPTH, _SHAPE_LENGTH = 6, 200
+_HOLDERS: tuple[Any, ...] = (tuple, list, set, frozenset, dict, collections.deque)
 # Members of a constant, so that one met often costs little each time.
 _SMALL = 64
 
@@ -60,6 +61,9 @@ class Digest:
     With `detail` the walk keeps what it saw of these variables, to find the first difference.
     """
 
+    # Of a longer container only so many items count, and none of a longer set.
+    most = sys.maxsize
+
     def __init__(self, namespace: dict[str, Any], pinned: dict[int, str], named: dict[int, str], detail: Iterable[str] = ()) -> None:
         self._namespace = namespace
         self._pinned = pinned
@@ -72,9 +76,12 @@ class Digest:
         self._keep: list[Any] = []
         self._classes: dict[type, bool] = {}
         self._singletons: dict[str, dict[int, str]] = {}
+        self._shapes: dict[tuple[int, int], tuple[str, Any]] = {}
+        self._check: Callable[[], None] = lambda: None
 
     def variables(self, names: Iterable[str], check: Callable[[], None]) -> dict[str, str]:
         """The digest of each variable. `check` is called often and may raise."""
+        self._check = check
         try:
             return {name: self._variable(name, check) for name in sorted(names) if name in self._namespace}
         finally:
@@ -166,7 +173,7 @@ class Digest:
         if self._is_notebooks(kind):
             below.append((".__class__", kind))
             token += self._shared_attributes(obj)
-        content = _content(obj)
+        content = _content(obj, self.most)
         if content is not None:
             below += content
         attributes = instances.attributes_of(obj) if covers_attributes(kind) else getattr(obj, "__dict__", None)
@@ -217,7 +224,7 @@ class Digest:
             return f"opaque {_name(kind)} {reduced}", []
         if _at_its_end(obj, reduced):
             return "iterator at its end", []
-        parts = [list(it) if place > 1 and it is not None else it for place, it in enumerate(reduced[1:5])]
+        parts = [list(itertools.islice(it, self.most)) if place > 1 and it is not None else it for place, it in enumerate(reduced[1:5])]
         return f"reduced {_name(kind)}", [(f"<state {i}>", it) for i, it in enumerate(parts) if it is not None]
 
     def _error(self, error: BaseException) -> tuple[str, list[Child]]:
@@ -287,23 +294,39 @@ class Digest:
         return known
 
     def _set(self, it: Any) -> tuple[str, list[Child]]:
-        shaped = sorted((self.shape(element, 0), self._met.get(id(element), ("", 0))[:2], i, element) for i, element in enumerate(it))
+        elements = enumerate(it if len(it) <= self.most else ())
+        shaped = sorted((self.shape(element, 0), self._met.get(id(element), ("", 0))[:2], i, element) for i, element in elements)
         return f"{_name(type(it))} {len(it)}", [(f"<element {i}>", element) for i, (*_, element) in enumerate(shaped)]
 
     def shape(self, obj: Any, depth: int) -> str:
         """A text to order the elements of a set by: equal in two processes for equal elements."""
         kind = type(obj)
         if kind in _ATOMS or kind in _TEXT:
-            return f"{kind.__name__} {obj!r}"
-        if depth < _SHAPE_DEPTH and kind in (tuple, list):
-            return kind.__name__ + "(" + ",".join(self.shape(it, depth + 1) for it in obj) + ")"
-        if depth < _SHAPE_DEPTH and kind in (frozenset, set):
-            return kind.__name__ + "{" + ",".join(sorted(self.shape(it, depth + 1) for it in obj)) + "}"
-        if isinstance(obj, (type, types.FunctionType)):
+            return f"{kind.__name__} {obj!r}" if not depth or kind not in _TEXT else f"{kind.__name__} {obj[:_SHAPE_LENGTH]!r}"
+        # Elements often share a large object, as nodes share their graph.
+        if (id(obj), depth) not in self._shapes:
+            self._check()
+            if len(text := self._new_shape(obj, kind, depth + 1)) > _SHAPE_LENGTH:
+                text = text[:_SHAPE_LENGTH] + hash_of(text.encode("utf-8", "surrogatepass"))
+            self._shapes[id(obj), depth] = text, obj
+        return self._shapes[id(obj), depth][0]
+
+    def _new_shape(self, obj: Any, kind: Any, depth: int) -> str:
+        if issubclass(kind, (type, types.FunctionType)):
             return f"{kind.__name__} {obj.__module__}.{obj.__qualname__}"
-        attributes = getattr(obj, "__dict__", None)
-        if depth < _SHAPE_DEPTH and isinstance(attributes, dict) and len(attributes) < 64:
-            return _name(kind) + "(" + ",".join(f"{k}={self.shape(attributes[k], depth + 1)}" for k in sorted(attributes, key=str)) + ")"
+        if depth > _SHAPE_DEPTH:
+            return _name(kind)
+        for base in (base for base in _HOLDERS if issubclass(kind, base)):
+            size, is_set = base.__len__(obj), base in (set, frozenset)
+            items = dict.items(obj) if base is dict else () if is_set and size > _SMALL else base.__iter__(obj)
+            shapes = [self.shape(it, depth) for it in list(itertools.islice(items, _SMALL))]
+            return f"{kind.__name__}({','.join(sorted(shapes) if is_set else shapes)}) {size}"
+        # The slots of a library's value often keep its hash, which only one of the processes has computed.
+        attributes, slots = instances.attributes_of(obj), _slots(obj, kind) if self._is_notebooks(kind) else []
+        if attributes is not None or slots:
+            named = [*itertools.islice((attributes or {}).items(), _SMALL * _SMALL), *slots]
+            first = sorted(named, key=lambda it: str(it[0]))[:_SMALL]
+            return _name(kind) + "(" + ",".join(f"{name}={self.shape(it, depth)}" for name, it in first) + ")"
         try:
             return _name(kind) + ADDRESS.sub("", repr(obj))
         except Exception:  # noqa: BLE001
@@ -321,53 +344,45 @@ def _is_constant(obj: Any) -> bool:
     return len(obj) <= _SMALL and all(type(it) in _ATOMS or type(it) in _TEXT or type(it) is slice for it in obj)
 
 
-def _sequence(_: Digest, it: Any) -> tuple[str, list[Child]]:
-    return f"{type(it).__name__} {len(it)}", [(f"[{i}]", value) for i, value in enumerate(it)]
+def _sequence(digest: Digest, it: Any) -> tuple[str, list[Child]]:
+    return f"{type(it).__name__} {len(it)}", _numbered(it, digest.most)
 
 
-def _mapping(_: Digest, it: Any) -> tuple[str, list[Child]]:
-    return f"{type(it).__name__} {len(it)}", _items(it)
+def _mapping(digest: Digest, it: Any) -> tuple[str, list[Child]]:
+    return f"{type(it).__name__} {len(it)}", _items(it.items(), digest.most)
 
 
-def _items(it: Any) -> list[Child]:
+def _numbered(values: Iterable[Any], most: int) -> list[Child]:
+    return [(f"[{i}]", value) for i, value in enumerate(itertools.islice(values, most))]
+
+
+def _items(pairs: Iterable[tuple[Any, Any]], most: int) -> list[Child]:
     below: list[Child] = []
-    for i, (key, value) in enumerate(list(it.items())):
+    for i, (key, value) in enumerate(list(itertools.islice(pairs, most))):
         below.append((f"<key {i}>", key))
         below.append((f"[{key!r}]" if type(key) in _ATOMS or type(key) is str else f"<value {i}>", value))
     return below
 
 
-def _content(obj: Any) -> list[Child] | None:
+def _content(obj: Any, most: int) -> list[Child] | None:
     """What an object holds as a container, whatever its class made of the methods for it."""
     if isinstance(obj, dict):
-        below = _items_of_dict(obj)
+        below = _items(dict.items(obj), most)
         if isinstance(obj, collections.defaultdict):
             below.append((".default_factory", obj.default_factory))
         return below
     if isinstance(obj, (list, tuple)):
         base: Any = list if isinstance(obj, list) else tuple
-        return [(f"[{i}]", value) for i, value in enumerate(base.__iter__(obj))]
+        return _numbered(base.__iter__(obj), most)
     if isinstance(obj, collections.deque):
-        return [(".maxlen", obj.maxlen), *((f"[{i}]", value) for i, value in enumerate(collections.deque.__iter__(obj)))]
+        return [(".maxlen", obj.maxlen), *_numbered(collections.deque.__iter__(obj), most)]
     if isinstance(obj, (set, frozenset)):
         base = set if isinstance(obj, set) else frozenset
-        return [("<elements>", frozenset(base.__iter__(obj)))]
+        return [("<elements>", frozenset(base.__iter__(obj)) if base.__len__(obj) <= most else base.__len__(obj))]
     for base in (int, float, complex, str, bytes, bytearray):
         if isinstance(obj, base):
             return [("<value>", bytes(obj) if base is bytearray else base.__new__(base, obj) if base is not str else str.__str__(obj))]
     return None
-
-
-def _items_of_dict(obj: dict[Any, Any]) -> list[Child]:
-    return _items(_Items(obj))
-
-
-class _Items:
-    def __init__(self, obj: dict[Any, Any]) -> None:
-        self._obj = obj
-
-    def items(self) -> Any:
-        return dict.items(self._obj)
 
 
 def _slots(obj: Any, kind: type) -> list[Child]:
@@ -470,10 +485,10 @@ def _constant(value: Any) -> str:
     return f"{type(value).__name__} {value!r}"
 
 
-def _proxy(_: Digest, it: types.MappingProxyType[Any, Any]) -> tuple[str, list[Child]]:
+def _proxy(digest: Digest, it: types.MappingProxyType[Any, Any]) -> tuple[str, list[Child]]:
     """Most often the dictionary of a class."""
     if not all(type(name) is str for name in it):
-        return f"mappingproxy {len(it)}", _items(it)
+        return f"mappingproxy {len(it)}", _items(it.items(), digest.most)
     names = sorted((name for name in it if name not in _CLASS_NOISE), key=str)
     return f"mappingproxy {names}", [(f"[{name!r}]", it[name]) for name in names if type(it[name]) not in _DESCRIPTORS]
 
@@ -508,12 +523,12 @@ def _token(_: Digest, it: contextvars.Token[Any]) -> tuple[str, list[Child]]:
 _DESCRIPTORS = (types.MemberDescriptorType, types.GetSetDescriptorType)
 
 
-def _ordered(_: Digest, it: Any) -> tuple[str, list[Child]]:
-    return f"deque {it.maxlen}", [(f"[{i}]", value) for i, value in enumerate(it)]
+def _ordered(digest: Digest, it: Any) -> tuple[str, list[Child]]:
+    return f"deque {len(it)} of {it.maxlen}", _numbered(it, digest.most)
 
 
-def _default(_: Digest, it: Any) -> tuple[str, list[Child]]:
-    return f"defaultdict {len(it)}", [(".default_factory", it.default_factory), *_items(it)]
+def _default(digest: Digest, it: Any) -> tuple[str, list[Child]]:
+    return f"defaultdict {len(it)}", [(".default_factory", it.default_factory), *_items(it.items(), digest.most)]
 
 
 # What the language is made of, and what only the whole walk can tell: all else says its kind.

@@ -100,7 +100,7 @@ class StatePickler(cloudpickle_package.Pickler):
     def __init__(self, sink: Any, namespace: dict[str, Any], singletons: Singletons, facts: Facts) -> None:
         super().__init__(sink, protocol=5, buffer_callback=functools.partial(_take, sink))
         self.pins: dict[tuple[str, str], Pin] = {}
-        self.name = ""
+        self.name, self.sink = "", sink
         self.namespace = namespace
         # Cells that the function they belong to fills.
         self.filled_cells: set[int] = set()

@@ -31,12 +31,11 @@ class Sink:
     def __init__(self, check: Callable[[], None] | None = None, whole: bool = False) -> None:
         self.parts: list[Buffer] = []
         self.buffers: list[memoryview] = []
-        self._check = check
+        self.check = check or (lambda: None)
         self._whole = whole
 
     def write(self, data: Any) -> int:
-        if self._check is not None:
-            self._check()
+        self.check()
         part = data.raw() if isinstance(data, pickle.PickleBuffer) else data
         self.parts.append(part)
         return memoryview(part).nbytes

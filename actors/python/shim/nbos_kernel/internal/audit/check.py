@@ -148,6 +148,7 @@ class Check:
         elif self._is_in_cell or (self._then is None and (self._busy() or self._arrivals() != self._seen)):
             raise Interrupted
 
+    @collector.held()  # the many objects of a description would start a full collection, which cannot give way
     def _step(self) -> None:
         self._timer = None
         if self._pending is None and self._examiner is not None and time.monotonic() > self._examiner.asked_at + _LINGER:

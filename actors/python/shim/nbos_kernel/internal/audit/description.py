@@ -55,6 +55,8 @@ class Description(NamedTuple):
 
 
 class Describer(Digest):
+    most = _ITEMS
+
     def __init__(self, namespace: dict[str, Any], named: dict[int, str], *, is_outline: bool) -> None:
         super().__init__(namespace, {}, dict.fromkeys(Singletons().of_any_class(), STAYS) | named)
         self._is_outline = is_outline
@@ -63,6 +65,7 @@ class Describer(Digest):
     @as_errors
     def describe(self, names: Iterable[str], check: Callable[[], None]) -> Description:
         """`check` is called often and may raise."""
+        self._check = check
         objects: list[Any] = []
         numbers: dict[int, int] = {}
 
@@ -95,7 +98,7 @@ class Describer(Digest):
         if cls is Placeholder or id(obj) in self._named or is_pointer(obj):
             return STAYS, []
         try:
-            text, below = self._container(obj, cls) or self._data(obj, cls) or self._look(obj, cls)
+            text, below = self._by_address(obj, cls) or self._data(obj, cls) or self._look(obj, cls)
             below = [*below, *((f".{name}", it) for name, it in fields_of(obj).items() if type(it) in ATOMS and not self._is_outline)]
         except Exception as error:  # noqa: BLE001 - code of libraries
             return f"unreadable {full_name(cls)} {type(error).__name__}", []
@@ -105,14 +108,11 @@ class Describer(Digest):
         text += "" if text.startswith("named ") else self._identities[cls]
         return text, [(step, it) for step, it in below[: 2 * _ITEMS] if not _CACHE.fullmatch(step) and not _is_named_key(step, it)]
 
-    def _container(self, obj: Any, cls: type) -> Found | None:
-        """The beginning of a long one, or the values of one whose keys are addresses."""
+    def _by_address(self, obj: Any, cls: type) -> Found | None:
+        """The values of a dictionary whose keys are addresses."""
         if (by_id := is_by_address(obj)) or (cls is dict and obj and all(type(it) is int and it in ADDRESSES for it in obj)):
             return f"dict by {'id' if by_id else 'address'} {len(obj)}", self._look(list(itertools.islice(obj.values(), _ITEMS)), list)[1]
-        if cls not in (list, tuple, dict, set, frozenset) or len(obj) <= _ITEMS:
-            return None
-        first = () if cls in (set, frozenset) else itertools.islice(obj.items() if cls is dict else obj, _ITEMS)
-        return f"{cls.__name__} {len(obj)}", self._look(cls(first), cls)[1]
+        return None
 
     def _data(self, obj: Any, cls: Any) -> Found | None:
         """An array or a table. Its place in memory is left out, because a library may copy it when it loads the object that has it."""

@@ -6,6 +6,7 @@ come from their addresses. A small set of those gets a plan of its own, and the 
 
 from __future__ import annotations
 
+import itertools
 import operator
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterator, Sequence
@@ -32,9 +33,13 @@ _misfits: dict[int, Order] | None = None
 
 def of_pickled(pickler: Any, is_copied: Callable[[Any], bool]) -> list[Order]:
     """The orders of the sets that a pickler has written so far."""
-    written = pickler.memo.copy().values() if sets.IS_KNOWN else ()
-    found = (it for _, it in sorted(entry for entry in written if issubclass(type(entry[1]), (set, frozenset))))
-    return [(it, items, sets.plan_of(it)) for it in found if len(items := _items(it)) > 1 and is_copied(it)]
+    written, found = pickler.memo.copy().values() if sets.IS_KNOWN else (), list[Order]()
+    classes = list(map(type, map(operator.itemgetter(1), written)))
+    for _, it in sorted(itertools.compress(written, map(issubclass, classes, itertools.repeat((set, frozenset))))):
+        pickler.sink.check()
+        if len(items := _items(it)) > 1 and is_copied(it):
+            found.append((it, items, sets.plan_of(it)))
+    return found
 
 
 @stored("rebuild.with_orders")
