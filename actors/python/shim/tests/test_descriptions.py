@@ -94,3 +94,22 @@ def test_the_resting_kernel_starts_no_collection(tmp_path):
         assert unchecked(session) == ["rows"]
         rest(session)
         assert session.run("runs() - before") == "0"
+
+
+class Message:
+    """Stands for a compiled object, which has no attributes."""
+
+    __slots__ = ()
+    size = 0
+
+    def __reduce__(self):
+        return Message, (), {"serialized": bytes(self.size)}
+
+    def __repr__(self):
+        return "message"
+
+
+@pytest.mark.parametrize(("size", "shown"), [(1000, "'message'"), (2 << 20, None)])
+def test_a_large_compiled_object_is_not_printed(monkeypatch, size, shown):
+    monkeypatch.setattr(Message, "size", size)
+    assert described(Message()).nodes[0].below.get("<repr>") == shown

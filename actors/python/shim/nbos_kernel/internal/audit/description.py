@@ -18,7 +18,7 @@ from nbos_kernel.audit.digest import Digest
 from nbos_kernel.internal.kinds.parts import ADDRESSES, fields_of
 from nbos_kernel.internal.objects.panics import as_errors
 from nbos_kernel.kinds import classes
-from nbos_kernel.kinds.pickle_hooks import is_by_address, is_pointer
+from nbos_kernel.kinds.pickle_hooks import contents, is_by_address, is_pointer
 from nbos_kernel.objects.classify import ATOMS, is_notebook_class
 from nbos_kernel.objects.digests import ADDRESS, Memory, hash_of
 from nbos_kernel.objects.kind import Child, Found, full_name, known
@@ -32,6 +32,8 @@ _MOST = 60_000
 _ITEMS = 10_000
 # A longer text is described by its hash.
 _TEXT = 200
+# The ``repr`` of a compiled object with so many bytes can take seconds, and cannot give way to a cell.
+_SHOWN = 1 << 20
 # A private attribute of such a name is filled or made anew by each process.
 _CACHE = re.compile(r"\.(_.*(cache|memo(?!ry)|hash|(?<![a-z])r?lock|mutex).*|(.*_)?cache|cached_.*)", re.IGNORECASE)
 _AT = re.compile(" at 0x[0-9a-f]+")
@@ -137,7 +139,8 @@ class Describer(Digest):
             return f"opaque {full_name(kind)}", []
         text, below = super().opaque(obj, kind)
         if kind.__repr__ is not object.__repr__ and kind.__module__.partition(".")[0] not in sys.stdlib_module_names:
-            below.append(("<repr>", ADDRESS.sub("", repr(obj))))
+            if sum(len(it) for _, state in below for it in contents(state, 3) if type(it) in (bytes, str)) < _SHOWN:
+                below.append(("<repr>", ADDRESS.sub("", repr(obj))))
         return text, below
 
     def hides(self, kind: type) -> bool:
