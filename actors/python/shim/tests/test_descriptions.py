@@ -55,6 +55,17 @@ def test_equal_sets_have_equal_descriptions_in_any_order():
     assert described(world(200, order)) != described(world(199, range(199)))
 
 
+def test_the_order_of_elements_does_not_depend_on_a_cache_that_they_share():
+    def numbers(cache):
+        items = [Node(100 + it, None) for it in range(50)]
+        for it in items:
+            it.cache = cache
+        nodes = described({(it, None) for it in items}).nodes
+        return [nodes[nodes[it].below["[0]"]].below[".number"] for it in nodes[0].below.values()]
+
+    assert numbers(["a" * 1000]) == numbers(["b" * 1000])
+
+
 def test_elements_with_slots_are_ordered_by_them():
     items = [Slotted() for _ in range(50)]
     for number, it in enumerate(items):

@@ -25,10 +25,13 @@ from nbos_kernel.internal.kinds import hints, hook_calls
 from nbos_kernel.internal.objects import exports
 from nbos_kernel.kinds import instances
 from nbos_kernel.objects.classify import covers_attributes
-from nbos_kernel.objects.digests import ADDRESS, Memory, hash_of
+from nbos_kernel.objects.digests import ADDRESS, Memory
 from nbos_kernel.objects.kind import Child, known, of_closure
 from nbos_kernel.objects.kind import full_name as _name
 from nbos_kernel.objects.pins import Placeholder, pin_of
+
+# A text, and then the shapes of the object's parts.
+Shape = tuple[Any, ...]
 
 _ATOMS = (int, float, complex, bool, type(None), type(...), type(NotImplemented), range)
 _TEXT = (str, bytes)
@@ -38,7 +41,7 @@ _CLASS_NOISE = frozenset(
     "_is_protocol __parameters__ __firstlineno__ __annotate_func__ __annotations_cache__ _member_map_ _value2member_map_ "
     "__signature__".split()
 )
-_SHAPE_DEPTH, _SHAPE_LENGTH = 6, 200
+_SHAPE_DEPTH = 6
 _HOLDERS: tuple[Any, ...] = (tuple, list, set, frozenset, dict, collections.deque)
 # Members of a constant, so that one met often costs little each time.
 _SMALL = 64
@@ -76,7 +79,8 @@ class Digest:
         self._keep: list[Any] = []
         self._classes: dict[type, bool] = {}
         self._singletons: dict[str, dict[int, str]] = {}
-        self._shapes: dict[tuple[int, int], tuple[str, Any]] = {}
+        self._shapes: dict[tuple[int, int], tuple[Shape, Any]] = {}
+        self._equal_shapes: dict[tuple[Any, ...], Shape] = {}
         self._check: Callable[[], None] = lambda: None
 
     def variables(self, names: Iterable[str], check: Callable[[], None]) -> dict[str, str]:
@@ -298,39 +302,43 @@ class Digest:
         shaped = sorted((self.shape(element, 0), self._met.get(id(element), ("", 0))[:2], i, element) for i, element in elements)
         return f"{_name(type(it))} {len(it)}", [(f"<element {i}>", element) for i, (*_, element) in enumerate(shaped)]
 
-    def shape(self, obj: Any, depth: int) -> str:
-        """A text to order the elements of a set by: equal in two processes for equal elements."""
-        kind = type(obj)
-        if kind in _ATOMS or kind in _TEXT:
-            return f"{kind.__name__} {obj!r}" if not depth or kind not in _TEXT else f"{kind.__name__} {obj[:_SHAPE_LENGTH]!r}"
-        # Elements often share a large object, as nodes share their graph.
+    def shape(self, obj: Any, depth: int) -> Shape:
+        """A key to order the elements of a set by: equal in two processes for equal elements.
+
+        Elements often share a large object, as nodes share their graph. Equal keys are one object, so such a part is made once, and
+        a comparison passes over it. It may even differ between the processes.
+        """
         if (id(obj), depth) not in self._shapes:
-            self._check()
-            if len(text := self._new_shape(obj, kind, depth + 1)) > _SHAPE_LENGTH:
-                text = text[:_SHAPE_LENGTH] + hash_of(text.encode("utf-8", "surrogatepass"))
-            self._shapes[id(obj), depth] = text, obj
+            text, below = self._outline(obj, type(obj), has_parts=depth < _SHAPE_DEPTH)
+            if below:
+                self._check()
+            parts = [self.shape(it, depth + 1) for it in below]
+            if issubclass(type(obj), (set, frozenset)):
+                parts.sort()
+            self._shapes[id(obj), depth] = self._equal_shapes.setdefault((text, *map(id, parts)), (text, *parts)), obj
         return self._shapes[id(obj), depth][0]
 
-    def _new_shape(self, obj: Any, kind: Any, depth: int) -> str:
+    def _outline(self, obj: Any, kind: Any, *, has_parts: bool) -> tuple[str, list[Any]]:
+        if kind in _ATOMS or kind in _TEXT:
+            return f"{kind.__name__} {obj!r}", []
         if issubclass(kind, (type, types.FunctionType)):
-            return f"{kind.__name__} {obj.__module__}.{obj.__qualname__}"
-        if depth > _SHAPE_DEPTH:
-            return _name(kind)
+            return f"{kind.__name__} {obj.__module__}.{obj.__qualname__}", []
+        if not has_parts:
+            return _name(kind), []
         for base in (base for base in _HOLDERS if issubclass(kind, base)):
-            size, is_set = base.__len__(obj), base in (set, frozenset)
-            items = dict.items(obj) if base is dict else () if is_set and size > _SMALL else base.__iter__(obj)
-            shapes = [self.shape(it, depth) for it in list(itertools.islice(items, _SMALL))]
-            return f"{kind.__name__}({','.join(sorted(shapes) if is_set else shapes)}) {size}"
+            size = base.__len__(obj)
+            items = dict.items(obj) if base is dict else () if base in (set, frozenset) and size > _SMALL else base.__iter__(obj)
+            return f"{kind.__name__} {size}", list(itertools.islice(items, _SMALL))
         # The slots of a library's value often keep its hash, which only one of the processes has computed.
         attributes, slots = instances.attributes_of(obj), _slots(obj, kind) if self._is_notebooks(kind) else []
         if attributes is not None or slots:
             named = [*itertools.islice((attributes or {}).items(), _SMALL * _SMALL), *slots]
-            first = sorted(named, key=lambda it: str(it[0]))[:_SMALL]
-            return _name(kind) + "(" + ",".join(f"{name}={self.shape(it, depth)}" for name, it in first) + ")"
+            pairs: list[Any] = sorted(named, key=lambda it: str(it[0]))[:_SMALL]
+            return _name(kind), list(itertools.chain(*pairs))
         try:
-            return _name(kind) + ADDRESS.sub("", repr(obj))
+            return _name(kind) + ADDRESS.sub("", repr(obj)), []
         except Exception:  # noqa: BLE001
-            return _name(kind)
+            return _name(kind), []
 
 
 # Caches that libraries fill when they are asked, and what observers of traits are kept in by their class.
