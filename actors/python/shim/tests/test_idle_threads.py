@@ -52,6 +52,17 @@ def test_a_cell_that_gives_work_to_a_pool_looks_only_at_what_it_can_reach():
         until(lambda: "rows" not in session.run("pool.submit(len, '').result()", "%nbos why"))
 
 
+def test_a_pool_whose_tasks_have_ended_is_no_background_work():
+    work = "def work(end):\n    while time.thread_time() < end: pass"
+    with moving() as session:
+        session.run(POOL.replace("(2)", "(1)"), "import sys, time", work, "pool.submit(work, 0.3).result()")
+        is_back = "sys._current_frames()[next(iter(pool._threads)).ident].f_code.co_name == '_worker'"
+        session.run(f"pool.submit(work, 0.6).result()\nwhile not {is_back}: time.sleep(0.001)")
+        assert "@work" not in session.manifest.groups
+        session.run("begun = threading.Event(); pool.submit(lambda: begun.set() or work(900)); begun.wait()")
+        assert "@work" in session.manifest.groups
+
+
 @pytest.mark.parametrize(
     ("before", "cell"),
     [

@@ -21,6 +21,7 @@ from typing import Any
 from nbos_kernel.compat import stdlib
 from nbos_kernel.graph.background import Background
 from nbos_kernel.graph.ports import Ports
+from nbos_kernel.internal.graph import sleepers
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.settings.magics import is_library_file
 from nbos_kernel.wire.delta import Delta, Packed
@@ -116,7 +117,8 @@ class Work:
             frame = frames.get(thread.ident or 0)
             key = f"thread {thread.ident}"
             name, waits = _function(frame), _waits(frame)
-            busy = name is not None and not waits or self._uses_processor(key, f"/proc/self/task/{thread.native_id}/stat", now)
+            has_spent = self._uses_processor(key, f"/proc/self/task/{thread.native_id}/stat", now)
+            busy = name is not None and not waits or has_spent and not sleepers.is_between_tasks(frame)
             what = name or getattr(stdlib.target_of(thread), "__qualname__", type(thread).__qualname__)
             found.append((key, {"kind": "thread", "name": thread.name, "what": what}, busy))
         for port in self._ports.listening() if found else ():

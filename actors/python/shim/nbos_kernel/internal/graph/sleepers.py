@@ -8,6 +8,7 @@ import threading
 import time
 from concurrent.futures import thread as pools
 from contextlib import suppress
+from types import FrameType
 
 _FUTEX = {"x86_64": "202", "aarch64": "98"}.get(platform.machine())
 # Only code of Python ends a wait in these files. Compiled code may wait for threads of its own.
@@ -23,6 +24,11 @@ def clock_of(thread: threading.Thread) -> object:
         if spent % 1_000_000:
             return spent
     return object()
+
+
+def is_between_tasks(frame: FrameType | None) -> bool:
+    """Whether a thread with this innermost frame is a pool's worker without a task. The time that it has spent was its caller's."""
+    return frame is not None and frame.f_code.co_name == "_worker" and frame.f_code.co_filename in _WAITS_FOR_PYTHON
 
 
 def is_parked(thread: threading.Thread) -> bool:
