@@ -102,6 +102,9 @@ fn a_stopped_process_is_suspected_and_comes_back() {
                 .ask(&format!("call {name} count 8 300"))
                 .starts_with(Code::NodeSilent.as_str())
         );
+        // The receiver counts from a message's stamp and leaves out the fastest trip, so its deadline is a little later than the caller's.
+        let later = nodes[observer].ask(&format!("call {name} echo 8 600"));
+        assert!(later.starts_with(Code::NodeSilent.as_str()), "{later}");
         nodes[victim].signal(Signal::SIGCONT);
         nodes[observer].sees(name, "up");
         assert_eq!(nodes[observer].ask(&format!("call {name} echo 10 5000")), "ok 10 true");
