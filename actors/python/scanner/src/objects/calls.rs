@@ -78,6 +78,9 @@ pub(super) fn serve(request: Object) -> Result<Owned> {
             fingerprint.counts = index(request.list_item(5)?)? != 0;
             if request.list_len() > 8 {
                 fingerprint.trail = Some(request.list_item(8)?.hold());
+                let mut ends = Map::default();
+                integers(request.list_item(9)?).try_for_each(|it| ends.try_push((it as usize, ())))?;
+                fingerprint.ends = Some((ends, request.list_item(10)?.hold()));
             }
             let (root, explain) = (request.list_item(2)?.hold(), request.list_item(3)?);
             let signature = fingerprint.of(root, explain, integers(request.list_item(4)?))?;

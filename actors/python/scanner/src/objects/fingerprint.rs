@@ -21,6 +21,8 @@ pub(super) struct Fingerprint<'a> {
     pub counts: bool,
     /// This list gets the signature so far before each call of the shim, which may then stop early.
     pub trail: Option<Owned>,
+    /// The list gets the named objects at these addresses, as they are met.
+    pub ends: Option<(Map<()>, Owned)>,
     signature: u64,
     met: Vec<Owned>,
     places: Addresses,
@@ -37,6 +39,7 @@ impl<'a> Fingerprint<'a> {
             numbers,
             counts: false,
             trail: None,
+            ends: None,
             signature: 0,
             met: Vec::new(),
             places: Addresses::default(),
@@ -141,6 +144,11 @@ impl<'a> Fingerprint<'a> {
             return self.value(it, self.reader.function(layout).ok_or(Stop::Refused)?);
         }
         if sort == Sort::Value || self.reader.is_named(it) {
+            if let Some((unmet, met)) = &mut self.ends
+                && unmet.remove(&address).is_some()
+            {
+                met.append(it)?;
+            }
             return Ok(Sort::Value.sign(address as u64));
         }
         let known = if sort.has_content() {

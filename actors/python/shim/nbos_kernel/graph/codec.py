@@ -77,6 +77,8 @@ class Codec:
         self.distrusted: dict[str, tuple[int, type, str]] = {}
         # Asked for every 64 KiB or so of a stream; it may raise to give up.
         self.check: Callable[[], None] | None = None
+        # The `salvage` of the load at hand.
+        self._salvage: str | None = None
         self.refresh()
 
     def refresh(self) -> None:
@@ -215,7 +217,7 @@ class Codec:
         def unpickler(persistent: Persistent) -> Any:
             return StateUnpickler(source, persistent, buffers) if salvage is None else Salvager(source, persistent, buffers, salvage)
 
-        first = unpickler(Persistent(self.tags()))
+        first, self._salvage = unpickler(Persistent(self.tags())), salvage
         try:
             with overwrites.refused():
                 _, variables, made = first.load()
@@ -241,6 +243,12 @@ class Codec:
         facts.by_name = True
         sink, pickler = self.pickle(value, facts)
         return Payload(sink.parts, sink.buffers, pickler.pins)
+
+    def load_island(self, body: Body, imports: tuple[Any, ...]) -> Any:
+        """This is called inside `load`."""
+        (source, buffers), persistent, name = body.open(), Persistent(self.tags()), self._salvage
+        persistent.resolve = imports.__getitem__
+        return (StateUnpickler(source, persistent, buffers) if name is None else Salvager(source, persistent, buffers, name)).load()
 
     def load_value(self, body: Body) -> Any:
         return self._load(*body.open())

@@ -146,7 +146,9 @@ class Group:
 
     def behind(self, names: Iterable[str]) -> list[Facts]:
         """The facts of the parts to which these names may lead."""
-        return [self.facts] if self.routes is None else [self.routes.parts[it] for it in self.routes.reached(names)]
+        if self.routes is None or all(it.is_batch for it in self.islands):
+            return [self.facts]
+        return [self.routes.parts[it] for it in self.routes.reached(names)]
 
     @property
     def needed(self) -> bool:
@@ -175,6 +177,8 @@ class Groups:
         self.doubts = 0
         # The variables that the scanner has refused, with the identities of their values.
         self.refused: dict[str, int] = {}
+        # The members whose batches have come to nothing.
+        self.unsplit: set[str] = set()
 
     def add(self, group: Group) -> None:
         if group.key in self.by_key:
@@ -214,6 +218,17 @@ class Groups:
         self.doubts += 1
         if self.doubts % _RETRY == 0:
             self.refused.clear()
+            self.unsplit.clear()
+
+    def dissolve(self, group: Group, islands: list[Island]) -> None:
+        """These islands of a new group become mainland."""
+        if (gone := set(islands)) and (routes := group.routes) is not None:
+            routes.islands = {name: it for name, it in routes.islands.items() if it not in gone}
+            routes.dissolved += sum(it.facts.weight for it in gone if it.is_batch)
+            if routes.dissolved > sum(it.facts.weight for it in group.islands):
+                self.unsplit.update(group.members)
+            if not routes.islands:
+                group.routes = None
 
     def reach_places(self) -> None:
         """Code of a library has run here, which can reach any place without naming it."""

@@ -27,8 +27,11 @@ from nbos_kernel.graph.groups import (
     walk_one,
 )
 from nbos_kernel.graph.session import Session
-from nbos_kernel.graph.walk import Facts, Walker, nans_of
-from nbos_kernel.internal.graph import appendix, flat, heap_dump, islands, pin_search, seals
+from nbos_kernel.graph.walk import Facts, Walker
+from nbos_kernel.internal.graph import appendix, flat, heap_dump, island_dump, islands, pin_search, seals
+from nbos_kernel.internal.graph.facts import merged
+from nbos_kernel.internal.graph.island_seals import Sealer
+from nbos_kernel.internal.graph.routes import Step
 from nbos_kernel.internal.graph.stale import passes
 from nbos_kernel.internal.kinds import crowds
 from nbos_kernel.internal.objects import scanner
@@ -69,7 +72,7 @@ class Look:
         self._cutter = Cutter(session.chunks, session.codec.check)
         self._changed: list[tuple[Group, int, Packed]] = []
         self._old: dict[str, Group] = {}
-        self._nans: frozenset[int] | None = None
+        self._sealer = Sealer(session, is_idle=give_way)
         # Verified with other content than the manifest has; they may be grouped anew after that.
         self._dirty: set[str] = set()
         self._pickled: list[Group] = []
@@ -103,6 +106,8 @@ class Look:
                 raise
             self._changed, self._old = [], {}
             self._keep_stored(())
+        finally:
+            self._sealer.let_go()
         if self._failed_classes:
             self._pin_users_of_failed_classes()
         # A deleted name would take its stored group with it.
@@ -149,7 +154,7 @@ class Look:
         groups, done, rest = self._session.groups, set[str](), list[str]()
         for it in [it for it in groups.of(touched) if it.routes]:
             with self._session.costs.of(it.members):
-                islands.verify(self._session, it, self._named_nans(), is_idle=self._give_way)
+                self._sealer.verify(it)
         for key, aliases in appendix.wanted(self._session, touched).items():
             members = groups.by_key[key].members
             with self._session.costs.of(members):
@@ -172,7 +177,7 @@ class Look:
 
     def _appends(self, old: Group, aliases: list[str]) -> bool:
         session = self._session
-        if (extended := appendix.extend(session, old, aliases, self._current, self._named_nans())) is None:
+        if (extended := appendix.extend(session, old, aliases, self._current, self._sealer.nans)) is None:
             return False
         group, packed = extended
         for name in group.names:
@@ -193,7 +198,8 @@ class Look:
         try:
             values = {member: self._value(member, group.facts.classes) for member in group.members}
             walker = self._walker({})
-            facts = self._walk(walker, values)
+            found = [walk_one(walker, member, value) for member, value in values.items()]
+            facts = found[0] if len(found) == 1 else merged(found)
             known = group.facts
             # An object that lives on another host may be what holds them together: the walk does not see what it refers to.
             apart = len(walker.groups()) > 1 and not _has_foreign_pins(group)
@@ -252,6 +258,7 @@ class Look:
         """Seals the groups that were pickled. A thread may have changed one since, unless it is as it was before."""
         session = self._session
         self._cutter = Cutter(session.chunks)  # the last one has copies of containers, which count as references
+        self._sealer.let_go()
         if self._give_way and any(it.core for it in self._old.values()):
             # A group with an appendix has just given up a good seal. Without a new one, the cell that waits might have to walk it.
             session.codec.check, session.chunks.check = None, lambda: None
@@ -260,16 +267,16 @@ class Look:
             if session.groups.by_key.get(group.key) is not group or group.flat is not None:
                 continue
             with session.costs.of(group.members):
-                are_sealed = group.routes is None or islands.seal(session, group, self._named_nans(), is_idle=self._give_way)
+                self._sealer.seal(group)
                 is_at_rest = group.key not in changed and seals.suits_at_rest(session, group, had_seal=group.key in self._seals)
-                if are_sealed and (is_at_rest or seals.is_worth_now(session, group) or seals.is_of_module(group)):
+                if is_at_rest or seals.is_worth_now(session, group) or seals.is_of_module(group):
                     if (now := self._seal_of(group)) is None:
                         seals.note_failure(group)
                     group.seal = now if not session.chunks.copies or now == self._seals.get(group.key) else None
 
     def _seal_of(self, group: Group) -> int | None:
         try:
-            return seals.of(self._session, group, self._named_nans(), old=None if self._session.chunks.copies else group.seal)
+            return seals.of(self._session, group, self._sealer.nans, old=None if self._session.chunks.copies else group.seal)
         except Interrupted:
             if self._give_way:
                 raise
@@ -293,28 +300,11 @@ class Look:
 
     def _walker(self, owner: dict[int, Any]) -> Walker:
         session, codec = self._session, self._session.codec
-        walker = Walker(session.namespace, codec.by_name, codec.singletons, owner, self._named_nans(), codec.check, self._cutter)
+        walker = Walker(session.namespace, codec.by_name, codec.singletons, owner, self._sealer.nans, codec.check, self._cutter)
         if self._may_scan:
             refused = self._refused
             walker.is_scanned = lambda name: refused.get(name) != id(session.namespace.get(name))
         return walker
-
-    def _named_nans(self) -> frozenset[int]:
-        if self._nans is None:
-            self._nans = nans_of(self._session.namespace)
-        return self._nans
-
-    @staticmethod
-    def _walk(walker: Walker, values: dict[str, Any]) -> Facts:
-        facts: Facts | None = None
-        for member, value in values.items():
-            found = walk_one(walker, member, value)
-            if facts is None:
-                facts = found
-            else:
-                facts.merge(found)
-        assert facts is not None
-        return facts
 
     # What did not.
 
@@ -322,7 +312,7 @@ class Look:
         """After a refusal it begins again: with all nodes read, and then without the scanner for the variables at hand."""
         session, old, may_recall = self._session, dict(self._old), True
         while True:
-            scan = Scan(self._cutter.store, session.codec.singletons, lambda: [*session.codec.by_name, *self._named_nans()], may_recall)
+            scan = Scan(self._cutter.store, session.codec.singletons, lambda: [*session.codec.by_name, *self._sealer.nans], may_recall)
             with suppress(scanner.Refused), crowds.trials(scan), collector.held(), closing(scan):
                 self._restructure(touched, scan)
                 break
@@ -340,7 +330,7 @@ class Look:
     def _restructure(self, touched: list[str], scan: Scan) -> None:
         groups = self._session.groups
         walker = self._walker(groups.owner)
-        walker.scan, finder = scan, islands.Finder(self._session, walker, self._cutter.store, self._old)
+        walker.scan, finder = scan, islands.Finder(self._session, walker, self._cutter.store, self._old, self._sealer)
         classes: dict[str, Any] = {}
         broken: dict[str, str] = {}
         try:
@@ -398,7 +388,7 @@ class Look:
             if not finder.delays(member, value):
                 work += self._take_step((member, partial(walk_one, walker, member, value)), walker, classes, broken)
 
-    def _take_step(self, step: islands.Step, walker: Walker, classes: dict[str, Any], broken: dict[str, str]) -> list[str]:
+    def _take_step(self, step: Step, walker: Walker, classes: dict[str, Any], broken: dict[str, str]) -> list[str]:
         """Gives the modules and classes that have to be walked too."""
         session, groups, (member, walk), work = self._session, self._session.groups, step, []
         self._at_hand = (member,)
@@ -463,7 +453,8 @@ class Look:
         try:
             sound = {m: stand_in(v, m, broken[m]) if m in broken and not is_class(m) else v for m, v in values.items()}
             dump = partial(session.codec.dump if scan else session.codec.dump_isolated, sound, group.facts, context)
-            payload = heap_dump.dump(session, group, self._old, scan, context, partial(islands.dump, session, group, context, dump))
+            with_islands = partial(island_dump.dump, session, group, self._sealer.shared, context, dump)
+            payload = heap_dump.dump(session, group, self._old, scan, context, with_islands)
             if context.heap is not None:
                 group.units = context.heap.units
                 context.heap.check_use()
@@ -588,7 +579,7 @@ def _has_foreign_pins(group: Group) -> bool:
 
 
 def _guess(group: Group, payload: Payload) -> float:
-    return guess(payload.size, sum(map(len, payload.buffers)), group.facts)
+    return guess(group.size, sum(map(len, payload.buffers)), group.facts)
 
 
 def _rank(values: dict[str, Any]) -> int:

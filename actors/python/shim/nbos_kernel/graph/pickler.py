@@ -67,7 +67,7 @@ _WHY_LENGTH = 200  # an exception's text goes into the log and on the cell's std
 # Classes whose `__new__` takes the arguments that pickle gives it.
 _PROVEN: set[type] = set()
 # Most objects of a pickle have one of these classes, and none of them travels by name.
-_UNNAMED = frozenset({str, int, bool, bytes, type(None)})
+UNNAMED = frozenset({str, int, bool, bytes, type(None)})
 
 
 class Variable:
@@ -133,13 +133,13 @@ class StatePickler(cloudpickle_package.Pickler):
 
     def reducer_override(self, obj: Any) -> Any:
         cls: Any = type(obj)
+        if self.entries and id(obj) in self.entries:
+            return self.entries[id(obj)]
         if cls in self._plain:
             return self._plain[cls](self, obj)
         shape = self._shapes.get(cls)
         if shape is not None:
             return self._instance(obj, shape)
-        if self.entries and id(obj) in self.entries:
-            return self.entries[id(obj)]
         if cls is Cutting:
             return obj.reduced()  # it sends chunks, and an interrupt must not become a pin
         if cls is Call:
@@ -533,7 +533,7 @@ class ByNamePickler(StatePickler):
         self._identities = IDENTITIES.objects(facts.identities, namespace)
 
     def persistent_id(self, obj: Any) -> Any:
-        if (cls := type(obj)) in _UNNAMED:
+        if (cls := type(obj)) in UNNAMED:
             return Call(identity_of, self._identities[obj], str(obj)) if cls is int and obj in self._identities else None
         if self.heap is not None and (node := self.heap.reference(obj)) is not None:
             return node
@@ -550,7 +550,7 @@ class Persistent:
     def __init__(self, named: dict[str, Any]) -> None:
         self._named = named
         self._nans: dict[str, float] = {}
-        # Gives the object that an appendix refers to.
+        # Gives the object that an appendix or a batch refers to.
         self.resolve: Callable[..., Any] | None = None
 
     def __call__(self, pid: Any) -> Any:

@@ -82,7 +82,7 @@ class Session:
         self._tagged: tuple[Any, list[int]] = (None, [])
         self._tags: dict[str, Any] = {}
         self.codec = Codec(self.namespace, self._by_name)
-        rebuild.Context.load = self.codec.load_value
+        rebuild.Context.load = self.codec.load_island
         self.groups = Groups()
         self.stale = Stale(self.groups)
         self.chunks = Chunks()
@@ -164,7 +164,7 @@ class Session:
                     chosen.append(group)
                     classes |= own
                     ends += () if with_heap else facts.entries
-                    ends += (entry for it in group.islands for entry in it.entries)
+                    ends += (entry for it in group.islands if not it.is_batch for entry in it.entries)
         if chosen:
             values = (value for it in chosen for value in self.values(it).values())
             folding.fold_below(values, classes, ends + self.codec.singletons.of_any_class())

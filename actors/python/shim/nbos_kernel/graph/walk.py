@@ -10,13 +10,13 @@ from __future__ import annotations
 
 import collections
 import gc
-import weakref
-from collections import Counter
-from collections.abc import Callable, Container
-from types import CodeType
+import itertools
+from collections.abc import Callable, Container, Iterator
 from typing import Any, TypeVar
 
 from nbos_kernel.compat import cloudpickle
+from nbos_kernel.internal.graph.facts import Facts as Facts
+from nbos_kernel.internal.graph.facts import OwnRef
 from nbos_kernel.internal.kinds import class_data, crowds, parts, private_globals, queues
 from nbos_kernel.internal.kinds.identities import IDENTITIES
 from nbos_kernel.internal.objects import folding, scanner
@@ -25,8 +25,7 @@ from nbos_kernel.internal.objects.layouts import Sort, described, likely_sort
 from nbos_kernel.internal.objects.loading import items_of_queue
 from nbos_kernel.objects.classify import ATOMS, SHARED_BYTES, is_notebook_class, nans, referents, speaks_at_its_end
 from nbos_kernel.objects.kind import Known, Sharing, known
-from nbos_kernel.objects.pins import Placeholder
-from nbos_kernel.objects.segments import TABLES, AsLoaded, Cut, Cutter
+from nbos_kernel.objects.segments import TABLES, AsLoaded, Cutter
 from nbos_kernel.objects.singletons import Singletons
 from nbos_kernel.objects.survey import MANY, is_large
 from nbos_kernel.settings.modules import PREFIX as MODULE_PREFIX
@@ -37,6 +36,8 @@ Made = TypeVar("Made")
 _STRIDE = 4096
 # An object that the scanner would hand back outweighs so many plain ones.
 _ODD = 16
+# An ordered table with more items may be an entry of a batch, as the saved state of a model.
+_SHORT = 8
 _NOTHING, _PARTS, _INSTANCE, _DESCRIBED = Sharing.NOTHING, Sharing.PARTS, Sort.INSTANCE, Sort.DESCRIBED
 # Most objects are in one of these: told apart here, and not by a kind, because that is faster.
 _LIST, _DICT, _TUPLE = "list", "dict", "tuple"
@@ -53,58 +54,6 @@ _CONTAINERS: dict[type, str] = {
 
 class NeedsScan(Exception):
     """A walk without a scan has come to an entry."""
-
-
-class OwnRef(weakref.ref[Any]):
-    """The class tells the shim's weak references from those through which a library can reach the object."""
-
-
-class Facts:
-    """What was found below one variable or class."""
-
-    def __init__(self) -> None:
-        self.tokens: list[int] = []
-        self.reads: set[str] = set()
-        self.variables: set[str] = set()  # the `reads` that are not only attributes
-        self.classes: dict[str, type] = {}
-        self.arrays: Counter[int] = Counter()  # arrays below, by the identity of the array that owns their memory
-        self.stand_ins: list[Placeholder] = []
-        self.uses: set[str] = set()  # places whose content the objects below depend on: modules that travel by value
-        self.has_sets = False  # a set below has an order
-        self.speaks = False  # an object below has a `__del__`
-        self.mortals: list[weakref.ref[Any] | int] = []  # those objects, and the targets of the notebook's weak callbacks; or their ids
-        self.by_name = False  # reaches an object of builtin type that travels by name (the namespace, sys.path)
-        self.types: set[type] = set()  # of the objects below, but for atoms and builtin containers; `object` stands for any
-        self.cuts: dict[int, Cut] = {}  # the containers below that travel in segments, whose private objects are no tokens
-        self.addresses: set[int] = set()  # the tokens that are memory, and no objects
-        self.entries: set[int] = set()  # the objects at which the walk ends and the heap begins; the heap's blocks are tokens
-        self.nodes = self.items = 0  # of the heap
-        self.has_outside = False  # the heap refers to more than builtin containers and values
-        self.has_pins_in_heap = False  # only the pickle or the load of a group shows this
-        self.codes: list[CodeType] = []  # of the notebook's functions
-        self.calls: set[tuple[str, str]] = set()  # the home and the name of each function, class and module of a library
-        self.identities: set[int] = set()  # the integers below that are the addresses of objects
-
-    def merge(self, other: Facts) -> None:
-        self.tokens += other.tokens
-        self.reads, self.variables = self.reads | other.reads, self.variables | other.variables
-        self.classes |= other.classes
-        self.arrays.update(other.arrays)  # `+=` would go through all earlier entries
-        self.stand_ins += other.stand_ins
-        self.uses |= other.uses
-        self.by_name |= other.by_name
-        self.speaks |= other.speaks
-        self.mortals += other.mortals
-        self.has_sets |= other.has_sets
-        self.types |= other.types
-        self.cuts |= other.cuts
-        self.addresses |= other.addresses
-        self.entries |= other.entries
-        self.nodes, self.items = self.nodes + other.nodes, self.items + other.items
-        self.has_outside |= other.has_outside
-        self.codes += other.codes
-        self.calls |= other.calls
-        self.identities |= other.identities
 
 
 # Their length is known without running code of the notebook.
@@ -144,7 +93,7 @@ class Walker:
         self._by_name = by_name
         self._singletons = singletons
         self._owner = owner
-        self._seen: dict[int, str] = {}
+        self.seen: dict[int, str] = {}  # by token, the first member or part that has met it
         self._parent: dict[str, str] = {}
         self._keep: list[Any] = []  # ids must stay unique during the walk
         self._notebook_classes: dict[type, bool] = {}
@@ -169,6 +118,10 @@ class Walker:
         self.follows_ids = True
         # If this is set, it gets the objects that may be entries of ``islands``, each with the members that hold it.
         self.put_off: dict[int, tuple[Any, list[str]]] | None = None
+        # If this is set, it is `Batches.takes`.
+        self.batches: Callable[[str, Any, bool], bool] | None = None
+        self._is_in_batch = False
+        self._in_batches: dict[type, list[Any]] = collections.defaultdict(list)
         # By member, the earlier members whose objects it has met.
         self.leads_to: dict[str, set[str]] = {}
         self._may_enter = False
@@ -191,7 +144,7 @@ class Walker:
 
     def tie(self, members: tuple[str, ...]) -> None:
         """Joins walked members that share an object which the walk cannot see."""
-        for member in members[1:]:
+        for member in members:
             self._parent.setdefault(member, member)
             self._parent[self.find(member)] = self.find(members[0])
 
@@ -219,9 +172,23 @@ class Walker:
             self.put_off = put_off
         return facts
 
+    def batch(self, name: str, objects: Iterator[Any], facts: Facts, *, may_enter: bool) -> None:
+        """As `entry`. The next object is asked for when the walk has finished the last one."""
+        self._start(name)
+        del self.facts[name]
+        self.found, put_off, self.put_off, self._is_in_batch, self._may_enter = facts, self.put_off, None, True, may_enter
+        try:
+            self._walk([], objects)
+            if self._outside:
+                self.outside(self._outside)
+            if self._check is not None:
+                self._check()
+        finally:
+            self.put_off, self._is_in_batch = put_off, False
+
     def has_met(self, tokens: frozenset[int]) -> bool:
         is_scanned = self.scan is not None and self.scan.has_begun and self.scan.met(list(tokens))
-        return bool(is_scanned) or not (self._seen.keys().isdisjoint(tokens) and self._copies.keys().isdisjoint(tokens))
+        return bool(is_scanned) or not (self.seen.keys().isdisjoint(tokens) and self._copies.keys().isdisjoint(tokens))
 
     def with_copies(self) -> set[str]:
         """The members that have told of `copies`."""
@@ -248,7 +215,7 @@ class Walker:
         for token in scan.met(own):
             self.share(scanner.token_at(token))
             self._nodes.add(token)
-        for token in scan.met([*self._seen, *self._owner, *self._copies]) if facts.nodes else ():
+        for token in scan.met([*self.seen, *self._owner, *self._copies]) if facts.nodes else ():
             if token not in self._nodes:
                 self._nodes.add(token)
                 self.share(token)
@@ -270,7 +237,7 @@ class Walker:
     def pass_over(self, obj: Any) -> None:
         """As if another variable led to this object."""
         self._parent[""] = ""
-        self._seen[id(obj)] = ""
+        self.seen[id(obj)] = ""
 
     def notebook_class(self, member: str, cls: type) -> Facts:
         facts = self._start(member)
@@ -298,14 +265,15 @@ class Walker:
             self.found.identities, self.found.by_name = set(objects), True
             self._walk(list(objects.values()))
 
-    def _walk(self, stack: list[Any]) -> None:
+    def _walk(self, stack: list[Any], more: Iterator[Any] | None = None) -> None:
         self._stack, facts = stack, self.found
         atoms, containers, by_name, share = ATOMS, _CONTAINERS, self._by_name, self.share
         frozen: set[int] = set()
         has_destructor: dict[type, bool] = {}
-        walked: dict[type, list[Any]] = collections.defaultdict(list)
+        walked = self._in_batches if self._is_in_batch else collections.defaultdict(list)
+        takes = self.batches if self.put_off is not None and (self._may_enter or self._outside) else None
         steps = run = 0
-        while stack:
+        while stack or (more is not None and stack.__iadd__(itertools.islice(more, 1))):
             steps += 1
             if steps % _STRIDE == 0:
                 if self._check is not None:
@@ -328,7 +296,7 @@ class Walker:
             if self._may_enter:
                 # A graph of small objects has no large container. It shows by a long run of mostly plain ones.
                 sort = likely_sort(cls)
-                run = run + 1 if sort else run if id(obj) in self._seen or id(obj) in frozen else max(0, min(run, MANY) - _ODD)
+                run = run + 1 if sort else run if id(obj) in self.seen or id(obj) in frozen else max(0, min(run, MANY) - _ODD)
                 is_long = is_large if container or cls in TABLES else crowds.is_long
                 if sort >= _INSTANCE and (run >= MANY or is_long(obj)) and self._enters(obj):
                     continue
@@ -349,7 +317,10 @@ class Walker:
                     if float in types_in and self._has_nan(obj):
                         self._nan(obj)
             elif container is _DICT:
-                if cls is not dict and obj.__dict__ and id(obj) not in self._seen:
+                if cls is not dict and takes and _SHORT < len(obj) < MANY and id(obj) not in self.seen:
+                    if takes(self._member, obj, self._may_enter):
+                        continue
+                if cls is not dict and obj.__dict__ and id(obj) not in self.seen:
                     stack.append(obj.__dict__)
                 if share(id(obj)) and obj and not (len(obj) >= MANY and self._cuts_builtin(obj)):
                     self._values(obj.values())
@@ -370,11 +341,14 @@ class Walker:
                     else:
                         self._below(kind, obj)
             elif self._is_notebook_class(cls) or self._singletons.find(obj) is None:
+                if takes and id(obj) not in self.seen and takes(self._member, obj, self._may_enter):
+                    continue
                 if not share(id(obj)):
                     if id(obj) not in self._ahead:
                         continue
                     self._ahead.discard(id(obj))
                 walked[cls].append(obj)
+                facts.weight += 1
                 if cls not in has_destructor:
                     has_destructor[cls] = speaks_at_its_end(cls)
                     self.has_class(cls)
@@ -397,7 +371,7 @@ class Walker:
         self._find_crowds(walked)
 
     def _find_crowds(self, walked: dict[type, list[Any]]) -> None:
-        if walked and self.scan is not None and self._member in self.facts and (self._may_enter or self._outside):
+        if walked and self.scan is not None and (self._is_in_batch or (self._member in self.facts and (self._may_enter or self._outside))):
             crowds.find(walked)
 
     def _cuts_builtin(self, obj: Any) -> bool:
@@ -416,7 +390,7 @@ class Walker:
         if id(obj) in self._by_name or self._is_of_island(obj):
             return False
         # A variable's own tuple is met before the walk.
-        if self._seen.get(id(obj)) is self._member and (type(obj) not in (tuple, frozenset) or ATOMS.issuperset(map(type, obj))):
+        if self.seen.get(id(obj)) is self._member and (type(obj) not in (tuple, frozenset) or ATOMS.issuperset(map(type, obj))):
             return False
         if self.scan is None:
             raise NeedsScan
@@ -427,8 +401,8 @@ class Walker:
         return bool(found.blocks)
 
     def _is_of_island(self, obj: Any) -> bool:
-        """An island has no heap and no segments. An object that a variable has too keeps its own."""
-        if self._member in self.facts or self._seen.get(id(obj)) in self.facts or id(obj) in self._copies:
+        """A figure has no heap and no segments. An object that a variable has too keeps its own."""
+        if self._is_in_batch or self._member in self.facts or self.seen.get(id(obj)) in self.facts or id(obj) in self._copies:
             return False
         return id(obj) not in self._owner and scanner.token_at(id(obj)) not in self._owner and scanner.met(id(obj)) is None
 
@@ -489,6 +463,8 @@ class Walker:
     def let_go(self) -> None:
         """The scan knows objects that were made for the walk by being their last holder."""
         self._keep.clear()
+        self._in_batches.clear()
+        self.batches = None
 
     def elements(self, values: list[Any]) -> None:
         """The objects in memory that lies beside Python's objects."""
@@ -545,12 +521,14 @@ class Walker:
     def share(self, memory: int) -> bool:
         """Notes a token; False when another visit has been there."""
         member = self._member
-        other = self._seen.get(memory)
+        other = self.seen.get(memory)
         if other is not None:
             if other is not member:
                 self._join(other)
+                if self._is_in_batch:
+                    self.found.borrowed.add(memory)
             return False
-        self._seen[memory] = member
+        self.seen[memory] = member
         self.found.tokens.append(memory)
         group = self._owner.get(memory)
         if group is not None:
@@ -566,9 +544,10 @@ class Walker:
     def copies(self, memory: Any) -> None:
         """It has the memory of this object as a copy: a reason to join only those that write into it directly."""
         key = id(self.keep(memory))
+        self.found.weight += 1
         self._copies.setdefault(key, []).append(self._member)
-        if key in self._seen:
-            self._join(self._seen[key])
+        if key in self.seen:
+            self._join(self.seen[key])
         group = self._owner.get(key)
         if group is not None:
             self.met.append(group)

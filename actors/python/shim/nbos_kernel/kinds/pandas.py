@@ -10,7 +10,7 @@ import numpy
 import pandas
 
 from nbos_kernel.internal.kinds import additions
-from nbos_kernel.internal.objects.layouts import is_only_attributes
+from nbos_kernel.internal.objects.layouts import SignedByIdentity, is_only_attributes
 from nbos_kernel.kinds import instances
 from nbos_kernel.kinds import numpy_memory as arrays
 from nbos_kernel.objects.classify import is_notebook_class
@@ -71,7 +71,7 @@ class NDFrame(Kind):
         manager = getattr(frame, "_mgr", None) if _is_of_pandas(type(frame)) else None
         if manager is None or not hasattr(manager, "blocks"):
             return None
-        blocks = [(id(it), id(getattr(it, "refs", None)), it.values, _places(it)) for it in manager.blocks]
+        blocks = [(id(it), getattr(it, "refs", None), it.values, _places(it)) for it in manager.blocks]
         own = {name: it for name, it in vars(frame).items() if name not in _MADE_AGAIN}
         return id(manager), blocks, own, frame._metadata, frame.flags.allows_duplicate_labels, *manager.axes
 
@@ -110,7 +110,8 @@ class Index(Kind):
 
     def state(self, index: Any, digest: Callable[[Any], bytes]) -> Any:
         """The levels of a `MultiIndex` travel from its cache."""
-        return None if isinstance(index, pandas.MultiIndex) else _without_caches(index)
+        own = None if isinstance(index, pandas.MultiIndex) else _without_caches(index)
+        return own and (own, vars(index).get("_references"))
 
     def reduce(self, pickler: StatePickler, index: Any) -> Any:
         """An index can lie in the memory of a column. pandas copies that column before a write only if it counts the index."""
@@ -118,7 +119,7 @@ class Index(Kind):
         references = vars(index).get("_references")
         if references is None or reduced[0] is pinned or not copy_on_write() or Context.has_older_nodes:
             return reduced
-        return counted_index, (*reduced[:2], _sharing(pickler, references)), *reduced[2:]
+        return counted_index, (*reduced[:2], references), *reduced[2:]
 
     def digest(self, index: Any) -> Found:
         frequency = getattr(index, "freqstr", None) if hasattr(index, "freq") else None
@@ -305,7 +306,16 @@ class Block(Kind):
         references = getattr(block, "refs", None)
         if references is None:
             return pickler.ordinary(block)
-        return make_block, (block.values, block.mgr_locs.indexer, block.ndim, _sharing(pickler, references))
+        return make_block, (block.values, block.mgr_locs.indexer, block.ndim, references)
+
+
+class References(SignedByIdentity):
+    """The blocks and indexes that share one piece of memory. Any read of a frame adds to them, so a seal takes only the identity."""
+
+    types = ("pandas._libs.internals.BlockValuesRefs",)
+
+    def reduce(self, pickler: StatePickler, references: Any) -> Any:
+        return SharedBlocks, ()
 
 
 class SeriesManager(Kind):
@@ -327,10 +337,6 @@ class Flags(Kind):
     def reduce(self, pickler: StatePickler, flags: Any) -> Any:
         frame = flags._obj()
         return (flags_of, (frame,)) if frame is not None and frame.flags is flags else pickler.ordinary(flags)
-
-
-def _sharing(pickler: StatePickler, references: Any) -> Any:
-    return pickler.made.setdefault(("blocks", id(references)), (SharedBlocks(), references))[0]
 
 
 def _is_of_pandas(cls: type) -> bool:

@@ -18,7 +18,7 @@ Content = tuple[tuple[Any, ...], tuple[Any, ...]]
 
 def note(group: Group, values: dict[str, Any], payload: Payload) -> None:
     """Note what the next look at a lone variable can do without a pickle."""
-    group.held, group.flat, group.size = NOTHING, None, payload.size
+    group.held, group.flat, group.size = NOTHING, None, payload.size + sum(it.size for it in group.islands if it.is_batch)
     if len(values) == 1 and is_variable(group.members[0]):
         (value,) = values.values()
         facts = group.facts

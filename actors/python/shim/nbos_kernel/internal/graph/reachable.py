@@ -10,7 +10,7 @@ from typing import Any
 
 from nbos_kernel.graph.groups import Group
 from nbos_kernel.graph.session import Session
-from nbos_kernel.graph.walk import OwnRef
+from nbos_kernel.internal.graph.facts import OwnRef
 from nbos_kernel.internal.objects import layouts, members, scanner
 from nbos_kernel.kinds import functions, pickle_hooks
 from nbos_kernel.objects.classify import ATOMS, defines

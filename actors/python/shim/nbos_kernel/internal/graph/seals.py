@@ -21,7 +21,6 @@ from nbos_kernel.graph.groups import CLASS_PREFIX, Group, is_class, scan_cost, s
 from nbos_kernel.graph.pickler import StatePickler
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Facts, Walker
-from nbos_kernel.internal.graph.routes import Island
 from nbos_kernel.internal.kinds import hints
 from nbos_kernel.internal.kinds.twins import TWINS
 from nbos_kernel.internal.objects import layouts, scanner
@@ -136,7 +135,7 @@ def of(
     own = _own_pins(group)
     describer = _WithPins(session, group, own) if own else _Describer(session, group.facts)
     seal = _sign(describer, lambda: session.values(group), named, [*inside], [*outside], old=old)
-    group.hooked = describer.hooked
+    group.hooked = describer.hooked + sum(it.hooked for it in group.islands if it.is_batch)
     return None if own else seal
 
 
@@ -175,9 +174,13 @@ def _of_code(made: Iterable[Any]) -> int | None:
     return hash(tuple(signed))
 
 
-def of_island(session: Session, island: Island, nans: frozenset[int]) -> int | None:
-    """The seal of its group ends at its entries."""
-    return _sign(_Describer(session, island.facts), lambda: {"": island.objects()}, nans, [], [], old=island.seal)
+def of_objects(
+    session: Session, objects: list[Any], facts: Facts, nans: frozenset[int], ends: Iterable[int] = (), old: int | None = None
+) -> tuple[int | None, int, list[Any]]:
+    """The seal of an island, the number of its hooks, and the objects at the `ends` that it has met."""
+    describer = _Describer(session, facts)
+    describer.ends = list(ends)
+    return _sign(describer, lambda: {"": objects}, chain(nans, ends), [], [], old=old), describer.hooked, describer.met
 
 
 def of_parts(session: Session, group: Group, parts: list[Any]) -> int | None:
@@ -202,7 +205,8 @@ def _sign(
     try:
         values = read()
         values |= {member: (classes.skeleton(it), classes.state(it)) for member, it in values.items() if is_class(member)}
-        seal = Seal(scanner.call(b"fingerprint", how, values, describer, facts.tokens, counts, *addresses, describer.trail))
+        notes = describer.trail, describer.ends, describer.met
+        seal = Seal(scanner.call(b"fingerprint", how, values, describer, facts.tokens, counts, *addresses, *notes))
         seal.trail = describer.trail
         return seal
     except Interrupted:
@@ -228,6 +232,7 @@ class _Describer(StatePickler):
         super().__init__(Sink(), session.namespace, session.codec.singletons, facts)
         self.session, self.facts, self.trail, self.hooked = session, facts, list[int](), 0
         self.old: int | None = None
+        self.ends, self.met = list[int](), list[Any]()
         self.after_stride: Callable[[], None] = session.codec.check or (lambda: None)
 
     @as_errors

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ctypes
 import inspect
+from collections.abc import Container
 from contextlib import suppress
 from types import FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any
@@ -24,14 +25,14 @@ def can_be_set(cls: Any) -> bool:
     return bool(cls.__dictoffset__) and not issubclass(cls, (type, ModuleType, FunctionType)) and not covers_attributes(cls)
 
 
-def pairs_of(pickler: StatePickler) -> list[tuple[Any, Any]]:
+def pairs_of(pickler: StatePickler, imports: Container[int] = ()) -> list[tuple[Any, Any]]:
     """The objects of a finished pickle whose dictionaries are in there too."""
     if not pickler.lenders or Context.has_older_nodes:
         return []
     memo, pinned = pickler.memo.copy(), BOOK.owned_ids()
     copied = [it for key, it in pickler.lenders.items() if key in memo and key not in pinned and pickler.singleton(it) is None]
     pairs = [(it, own) for it in copied if (own := _own(it)) is not None]
-    return [(it, own) for it, own in pairs if id(own) in memo or (pickler.heap and scanner.met(id(own)) is not None)]
+    return [(it, own) for it, own in pairs if id(own) in memo or id(own) in imports or (pickler.heap and scanner.met(id(own)) is not None)]
 
 
 def _own(obj: Any) -> dict[str, Any] | None:

@@ -83,6 +83,10 @@ class SignedByAttributes(Kind):
         """The other objects need their reduce values."""
 
 
+class SignedByIdentity(Kind):
+    """The `reduce` of such a kind gives the same for each object."""
+
+
 class Described(Kind):
     """Such a kind has a `reduce`, and makes nodes as `DESCRIBERS` does. Its objects have no memory that others could share."""
 
@@ -138,6 +142,8 @@ def to_sign(cls: Any) -> Layout:
     """As `to_compare`, and the scanner reads small arrays, texts and numbers too."""
     if cls is MethodType or cls is CellType or cls is slice:
         return Layout(Sort.FROZENSET)  # the scanner reads a set as its referents, and these have nothing else
+    if isinstance(getattr(known(cls).reduce, "__self__", None), SignedByIdentity):
+        return Layout(Sort.VALUE)
     if is_value(cls) and (fields := values.fields_of(cls)) is not None:
         return Layout(Sort.CONSTANT, function=fields)
     if isinstance(kind := getattr(known(cls).state, "__self__", None), SignedByAttributes) and kind.are_attributes_enough(cls):

@@ -1,0 +1,74 @@
+"""Makes and compares the seals of islands. That of a batch ends at the objects that it shares, and each of these has a seal too."""
+
+from __future__ import annotations
+
+import functools
+from typing import Any
+
+from nbos_kernel.graph.groups import Group
+from nbos_kernel.graph.session import Session
+from nbos_kernel.graph.walk import nans_of
+from nbos_kernel.internal.graph import seals
+from nbos_kernel.internal.graph.facts import Facts
+from nbos_kernel.internal.graph.routes import Island
+from nbos_kernel.wire.chunks import Interrupted
+
+# More shared objects of one batch get one seal together.
+_FEW = 16
+
+
+class Sealer:
+    """It serves one look, and holds objects of the notebook until `let_go`."""
+
+    def __init__(self, session: Session, *, is_idle: bool) -> None:
+        self._session, self._is_idle = session, is_idle
+        self._compared: set[Island] = set()
+        self._of_shared: dict[tuple[int, ...], int | None] = {}
+        # The objects that batches share, by their identities. Most have no weak references, so only a seal finds them again.
+        self.shared: dict[int, Any] = {}
+
+    @functools.cached_property
+    def nans(self) -> frozenset[int]:
+        return nans_of(self._session.namespace)
+
+    def verify(self, group: Group) -> None:
+        """Compares all batches, and the figures that code could reach. The idle kernel compares the other figures too."""
+        for island in group.islands:
+            is_due = island.is_batch or island.looked is None or (self._is_idle and island.looked != self._session.groups.doubts)
+            if is_due and island.seal is not None and island not in self._compared:
+                if self._session.chunks.distrusts or self._seals_of(island) != (island.seal, island.shared_seals):
+                    group.seal = island.seal = None
+                self._compared.add(island)
+
+    def seal(self, group: Group) -> None:
+        """Seals the islands that were just pickled. One that gets no seal counts as mainland, or the group's seal would end at it."""
+        failed = []
+        for island in [it for it in group.islands if it.seal is None]:
+            island.seal, island.shared_seals = self._seals_of(island)
+            failed += [island] * (island.seal is None)
+        self._session.groups.dissolve(group, failed)
+
+    def let_go(self) -> None:
+        self.shared.clear()
+        self._of_shared.clear()
+
+    def _seals_of(self, island: Island) -> tuple[int | None, list[int | None]]:
+        ends = island.facts.borrowed.union(island.imports)
+        try:
+            seal, island.hooked, met = seals.of_objects(self._session, island.objects(), island.facts, self.nans, ends, island.seal)
+            island.looked = self._session.groups.doubts
+            if seal is None or not set(map(id, met)).issuperset(island.imports):
+                return None, []
+            self.shared.update(zip(map(id, met), met))
+            of_shared = [self._seal_of_shared(met)] if len(met) > _FEW else [self._seal_of_shared([it]) for it in met]
+            return None if None in of_shared else seal, of_shared
+        except Interrupted:
+            if self._is_idle:
+                raise
+            return None, []  # a cell's look goes on with the other groups
+
+    def _seal_of_shared(self, objects: list[Any]) -> int | None:
+        """A hook in a batch may have read them."""
+        if (key := tuple(map(id, objects))) not in self._of_shared:
+            self._of_shared[key] = seals.of_objects(self._session, objects, Facts(), self.nans)[0]
+        return self._of_shared[key]
