@@ -149,6 +149,18 @@ extern "C" fn nbos_objects_if_met(bound: Object, it: Object) -> Option<Owned> {
     }
 }
 
+/// As `nbos_objects_if_met`, for the objects at the sorted addresses in the list's third item, a `bytes`.
+#[cfg_attr(not(test), unsafe(no_mangle))]
+#[cfg_attr(test, expect(dead_code, reason = "a test program has no interpreter to link to"))]
+extern "C" fn nbos_objects_if_among(bound: Object, it: Object) -> Option<Owned> {
+    let addresses = PyList_GetItem(bound, 2)?.hold();
+    let (addresses, _) = addresses.content().ok()?.as_chunks();
+    match addresses.binary_search_by_key(&it.address(), |it| usize::from_ne_bytes(*it)) {
+        Ok(_) => PyList_GetItem(bound, 0)?.call(it).ok(),
+        Err(_) => PyList_GetItem(bound, 1).map(Object::hold),
+    }
+}
+
 /// A builtin function that folds an instance, and gives it back.
 #[cfg_attr(not(test), unsafe(no_mangle))]
 #[cfg_attr(test, expect(dead_code, reason = "a test program has no interpreter to link to"))]

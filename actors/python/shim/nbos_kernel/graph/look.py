@@ -267,7 +267,8 @@ class Look:
             if session.groups.by_key.get(group.key) is not group or group.flat is not None:
                 continue
             with session.costs.of(group.members):
-                self._sealer.seal(group)
+                if group.routes is not None:
+                    self._sealer.seal(group)
                 is_at_rest = group.key not in changed and seals.suits_at_rest(session, group, had_seal=group.key in self._seals)
                 if is_at_rest or seals.is_worth_now(session, group) or seals.is_of_module(group):
                     if (now := self._seal_of(group)) is None:

@@ -64,6 +64,8 @@ class Array(Kind):
         walker.writes(root)
 
     def reduce(self, pickler: StatePickler, array: Any) -> Any:
+        if type(array) is numpy.ndarray and array.base is None and array.dtype.kind in "biufc" and array.flags.carray and array.size:
+            return arrays.own, (pickle.PickleBuffer(array.reshape(-1).view("u1")), None, array.dtype, array.shape, "C", True)
         known = pickler.singleton(array) if type(array) is not numpy.ndarray else None
         if known is not None:  # numpy.ma.masked
             return known
@@ -89,9 +91,14 @@ class Array(Kind):
         return arrays.own, (pickle.PickleBuffer(arrays.bytes_of(array)), *layout), arrays.state_of(array), None, None, arrays.set_state
 
     def state(self, array: Any, digest: Callable[[Any], bytes]) -> Any:
-        if type(array) is not numpy.ndarray or array.dtype.kind not in "biufc" or array.base is not None or not array.flags.carray:
+        if type(array) is not numpy.ndarray or (kind := array.dtype.kind) not in "biufcmMO":
             return None
-        return array.dtype, array.shape, array.size and digest(array.data)
+        if (base := array.base) is not None:
+            is_simple = kind in "mM" and type(base) is numpy.ndarray and base.base is None
+            return (base, arrays.address(array), array.dtype, array.shape, array.strides, array.flags.writeable) if is_simple else None
+        if not array.flags.carray or not array.ndim:
+            return None
+        return array.dtype, array.shape, array.ravel().tolist() if kind == "O" else array.size and digest(array.view("u1").data)
 
     def digest(self, array: Any) -> Found:
         flags = f"{array.flags.c_contiguous}{array.flags.f_contiguous}{array.flags.writeable}"

@@ -219,6 +219,9 @@ class Moment(Kind):
     )
     is_value = True
 
+    def state(self, moment: Any, digest: Callable[[Any], bytes]) -> Any:
+        return moment.__reduce__()[1] if type(moment) in (pandas.Timestamp, pandas.Timedelta) and not vars(moment) else None
+
     def digest(self, moment: Any) -> Found:
         return f"{type(moment).__name__} {moment!r}", []
 

@@ -9,7 +9,6 @@ from typing import Any
 import pyarrow
 
 from nbos_kernel.internal.objects.layouts import IN_THIS_SCAN, WORTH_A_SEAL
-from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.digests import Shown, hash_of
 from nbos_kernel.objects.kind import Call, Found, Kind, Sharing, full_name
 
@@ -91,8 +90,8 @@ class Buffer(Kind):
     types, exact = ("pyarrow.lib.Buffer",), True
 
     def reduce(self, pickler: Any, buffer: Any) -> Any:
-        reduced = pickler.ordinary(buffer)
-        if buffer.size < _WORTH_SHARING or reduced[0] is rebuild.pinned:
+        reduced = buffer.__reduce_ex__(5)
+        if buffer.size < _WORTH_SHARING:
             return reduced
         key = "arrow", buffer.address, buffer.size, buffer.is_mutable
         return reduced[0], (pickler.made.setdefault(key, (Call(reduced[0], *reduced[1]), buffer))[0],)

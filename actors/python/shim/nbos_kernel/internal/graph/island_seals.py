@@ -31,6 +31,7 @@ class Sealer:
     def nans(self) -> frozenset[int]:
         return nans_of(self._session.namespace)
 
+    @seals.one_pass()
     def verify(self, group: Group) -> None:
         """Compares all batches, and the figures that code could reach. The idle kernel compares the other figures too."""
         for island in group.islands:
@@ -40,6 +41,7 @@ class Sealer:
                     group.seal = island.seal = None
                 self._compared.add(island)
 
+    @seals.one_pass()
     def seal(self, group: Group) -> None:
         """Seals the islands that were just pickled. One that gets no seal counts as mainland, or the group's seal would end at it."""
         failed = []

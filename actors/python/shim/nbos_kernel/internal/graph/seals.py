@@ -11,8 +11,8 @@ import gc
 import operator
 import pickle
 import weakref
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from itertools import chain
 from types import CellType, CodeType, FunctionType, GetSetDescriptorType, MemberDescriptorType
 from typing import Any
@@ -191,6 +191,21 @@ def of_parts(session: Session, group: Group, parts: list[Any]) -> int | None:
     return _sign(describer, lambda: {"": parts}, (), [], [])
 
 
+@contextmanager
+def one_pass() -> Iterator[None]:
+    """The seals inside share what describers have found out, such as the hash of a column with slices in many batches."""
+    if id(one_pass) in layouts.IN_THIS_SCAN:
+        yield
+        return
+    layouts.IN_THIS_SCAN.clear()
+    try:
+        layouts.IN_THIS_SCAN[id(one_pass)] = True
+        yield
+    finally:
+        layouts.IN_THIS_SCAN.clear()
+
+
+@one_pass()
 def _sign(
     describer: _Describer, read: Callable[[], dict[str, Any]], named: Iterable[int], *addresses: list[int], old: int | None = None
 ) -> int | None:
@@ -201,7 +216,6 @@ def _sign(
         how[0] = codec.singletons.of_libraries.setdefault(_Describer, _Layouts(codec.singletons)).__getitem__
     # Only its reference count shows that an object is still private to a segment.
     counts = any(segment.ids for cut in facts.cuts.values() for segment in cut.segments)
-    layouts.IN_THIS_SCAN.clear()
     try:
         values = read()
         values |= {member: (classes.skeleton(it), classes.state(it)) for member, it in values.items() if is_class(member)}
@@ -213,8 +227,6 @@ def _sign(
         raise
     except (Exception, scanner.Refused):  # noqa: BLE001 - the look that follows deals with errors of libraries
         return None
-    finally:
-        layouts.IN_THIS_SCAN.clear()
 
 
 class _Layouts(dict[type, tuple[Any, ...]]):

@@ -36,6 +36,9 @@ def with_them(obj: Any, reduced: Any) -> Any:
         return reduced
     if len(reduced) > 2 and type(reduced[2]) is dict and own.keys() <= reduced[2].keys():
         return reduced
+    cls: Any = type(obj)
+    if _names(cls).issuperset(own):
+        return reduced
     make, arguments, state = (*reduced, None)[:3]
     given = [it for it in (state if type(state) is tuple else (state,)) if type(it) is dict]
     added = of(obj, set[str]().union(*given))
