@@ -11,10 +11,11 @@ from test_reading import Watched, session  # noqa: F401
 
 # ruff: noqa: F811 - the fixture is imported
 
-# The scanner would take a large tree of the usual class.
+# The scanner would take a large tree of the usual class, and without the links to its root it would be cut into batches.
 TREE = """import xml.etree.ElementTree as ET
 class Node(ET.Element): __slots__ = ()
-root = ET.fromstring('<r>' + '<a x="1"><b/></a>' * {} + '</r>', ET.XMLParser(target=ET.TreeBuilder(Node)))"""
+root = ET.fromstring('<r>' + '<a x="1"><b/></a>' * {} + '</r>', ET.XMLParser(target=ET.TreeBuilder(Node)))
+linked = any(it.set('up', root) for it in root)"""
 
 
 @pytest.mark.parametrize("size", [300, 3000], ids=["inline", "chunks"])

@@ -77,8 +77,6 @@ class Codec:
         self.distrusted: dict[str, tuple[int, type, str]] = {}
         # Asked for every 64 KiB or so of a stream; it may raise to give up.
         self.check: Callable[[], None] | None = None
-        # The `salvage` of the load at hand.
-        self._salvage: str | None = None
         self.refresh()
 
     def refresh(self) -> None:
@@ -214,23 +212,33 @@ class Codec:
         (length,) = SKELETON_LENGTH.unpack(source.read(SKELETON_LENGTH.size))
         source.read(length)
 
-        def unpickler(persistent: Persistent) -> Any:
+        of_islands: list[Any] = []
+
+        def unpickler(source: Source, buffers: Iterator[Any], persistent: Persistent) -> Any:
             return StateUnpickler(source, persistent, buffers) if salvage is None else Salvager(source, persistent, buffers, salvage)
 
-        first, self._salvage = unpickler(Persistent(self.tags())), salvage
+        def load_island(island: Body, imports: tuple[Any, ...]) -> Any:
+            persistent = Persistent(self.tags())
+            persistent.resolve = imports.__getitem__
+            of_islands.append(unpickler(*island.open(), persistent))
+            return of_islands[-1].load()
+
+        first, rebuild.Context.load = unpickler(source, buffers, Persistent(self.tags())), load_island
         try:
             with overwrites.refused():
                 _, variables, made = first.load()
         except BaseException:
-            destructors.disarm(list(first.memo.copy().values()))
+            destructors.disarm([obj for it in (first, *of_islands) for obj in it.memo.copy().values()])
             raise
+        finally:
+            of_islands.clear()
         pairs, mark = [], source.read(SKELETON_LENGTH.size)
         if mark == _DICTIONARIES:
             pairs, mark = first.load(), source.read(SKELETON_LENGTH.size)
         if mark:  # an appendix, which has no skeletons
             persistent = Persistent(self.tags())
             persistent.resolve = _resolver(first.memo.copy())
-            variables.update(unpickler(persistent).load()[1])
+            variables.update(unpickler(source, buffers, persistent).load()[1])
             persistent.resolve = None
         first.memo.clear()  # it would count as a holder of dictionaries
         for pair in pairs:
@@ -243,12 +251,6 @@ class Codec:
         facts.by_name = True
         sink, pickler = self.pickle(value, facts)
         return Payload(sink.parts, sink.buffers, pickler.pins)
-
-    def load_island(self, body: Body, imports: tuple[Any, ...]) -> Any:
-        """This is called inside `load`."""
-        (source, buffers), persistent, name = body.open(), Persistent(self.tags()), self._salvage
-        persistent.resolve = imports.__getitem__
-        return (StateUnpickler(source, persistent, buffers) if name is None else Salvager(source, persistent, buffers, name)).load()
 
     def load_value(self, body: Body) -> Any:
         return self._load(*body.open())

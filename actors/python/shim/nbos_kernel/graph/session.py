@@ -82,7 +82,6 @@ class Session:
         self._tagged: tuple[Any, list[int]] = (None, [])
         self._tags: dict[str, Any] = {}
         self.codec = Codec(self.namespace, self._by_name)
-        rebuild.Context.load = self.codec.load_island
         self.groups = Groups()
         self.stale = Stale(self.groups)
         self.chunks = Chunks()

@@ -184,7 +184,7 @@ class Walker:
             if self._check is not None:
                 self._check()
         finally:
-            self.put_off, self._is_in_batch = put_off, False
+            self.put_off = put_off
 
     def has_met(self, tokens: frozenset[int]) -> bool:
         is_scanned = self.scan is not None and self.scan.has_begun and self.scan.met(list(tokens))
@@ -250,7 +250,7 @@ class Walker:
         return facts
 
     def _start(self, member: str) -> Facts:
-        self._parent[member] = member
+        self._parent[member], self._is_in_batch = member, False
         self._member, self.passed, self._outside, self._may_enter = member, set(), [], False
         self.found = self.facts[member] = Facts()
         return self.found

@@ -25,7 +25,7 @@ class Context:
 
     namespace: dict[str, Any] = {}
     shell: Any = None
-    # This loads a payload that lies inside another one.
+    # This loads a payload that lies inside the one at hand.
     load: Any = None
     # Nodes of an older version read the payloads, which may therefore call only released functions.
     has_older_nodes = False

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import functools
 from collections import Counter, OrderedDict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from nbos_kernel.graph.groups import Group, Groups, is_variable
@@ -41,6 +41,8 @@ class Batches:
         self._kept: list[Island] = []
         self.parts: dict[str, Facts] = {}
         self._full = FULL
+        # These new batches consist of several parts.
+        self._tangled: set[Island] = set()
 
     def takes(self, member: str, obj: Any, may_enter: bool) -> bool:
         """Whether the walk is to leave this object until it has met all members. An object keeps the place that it had."""
@@ -104,7 +106,7 @@ class Batches:
     def lenders(self, *batches: Island) -> set[str]:
         """The members and parts with objects that these batches share, or that any kept one does."""
         seen = self._walker.seen
-        return {seen[key] for it in batches or self._kept for key in (*it.facts.borrowed, *it.imports) if key in seen}
+        return {seen[key] for it in batches or self._kept for key in it.imports if key in seen}
 
     def join(self, routes: Routes) -> None:
         """The walk is over. The routes get all parts, and each joins the members that lead to it."""
@@ -123,6 +125,7 @@ class Batches:
             if facts.weight >= SMALLEST and facts.borrowed.isdisjoint(facts.addresses):
                 islands[together[0]] = Island({it: OwnRef(self._entries[it][0]) for it in sorted(keys)}, facts, tokens, is_batch=True)
                 lenders[together[0]] = set[str]().union(*(routes.leads_to.pop(it, ()) for it in together)).difference(together)
+                self._tangled.update([islands[together[0]]] if together[1:] else ())
                 names |= dict.fromkeys(together, together[0])
         routes.parts |= {name: it for name, it in self.parts.items() if name not in names} | {n: it.facts for n, it in islands.items()}
         routes.islands |= islands
@@ -130,6 +133,11 @@ class Batches:
         for start, end in [*ways, *((name, it) for name in lenders for it in lenders[name])]:
             walker.tie((start, end))
             routes.leads_to.setdefault(start, set()).add(end)
+
+    def are_worth(self, facts: Facts, islands: Iterable[Island]) -> bool:
+        """Whether a group gains by its batches. Most objects of a model and its optimizer hang together, and an alias would pickle them."""
+        apart = (it.facts.weight for it in islands if it.is_batch and not (it in self._tangled and 2 * it.facts.weight > facts.weight))
+        return WORTH <= facts.weight <= 2 * sum(apart) and not (facts.cuts or facts.identities)
 
     def _apart(self, mainland: set[str]) -> list[list[str]]:
         """The new parts that can be batches. A part joins the only other one that leads into it, and with several it is mainland."""

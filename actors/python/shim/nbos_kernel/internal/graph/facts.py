@@ -70,7 +70,7 @@ class Facts:
     def needs_group(self) -> bool:
         """Whether these objects cannot be an island."""
         has_heap = self.entries or self.cuts or min(self.tokens, default=0) < 0 or min(self.borrowed, default=0) < 0
-        return bool(has_heap or self.uses or self.mortals)
+        return bool(has_heap or self.uses)
 
 
 def merged(parts: Iterable[Facts]) -> Facts:

@@ -55,11 +55,10 @@ class Sealer:
         self._of_shared.clear()
 
     def _seals_of(self, island: Island) -> tuple[int | None, list[int | None]]:
-        ends = island.facts.borrowed.union(island.imports)
         try:
-            seal, island.hooked, met = seals.of_objects(self._session, island.objects(), island.facts, self.nans, ends, island.seal)
+            seal, island.hooked, met = seals.of_objects(self._session, island.objects(), island.facts, self.nans, island.imports, island.seal)
             island.looked = self._session.groups.doubts
-            if seal is None or not set(map(id, met)).issuperset(island.imports):
+            if seal is None or len(met) < len(island.imports):
                 return None, []
             self.shared.update(zip(map(id, met), met))
             of_shared = [self._seal_of_shared(met)] if len(met) > _FEW else [self._seal_of_shared([it]) for it in met]

@@ -108,7 +108,7 @@ class Finder:
     def _island(self, keys: list[int]) -> Island | None:
         facts = merged(map(self._below.__getitem__, keys))
         tokens = frozenset(facts.tokens)
-        if facts.needs_group() or facts.classes or facts.addresses or len(tokens) < _SMALLEST or not tokens.issuperset(keys):
+        if facts.needs_group() or facts.classes or facts.addresses or facts.mortals or len(tokens) < _SMALLEST or not tokens.issuperset(keys):
             return None
         # The same order gives the same bytes, so a planned move has nothing to send.
         keys = next((list(it.entries) for group in self._old.values() for it in group.islands if it.entries.keys() == set(keys)), keys)
@@ -122,7 +122,7 @@ class Finder:
         if len(parts) == 1:
             return parts[members[0]], None
         facts, islands = merged(parts.values()), {name: it for name, it in whole.islands.items() if name in parts}
-        if facts.weight < batches.WORTH or facts.cuts or facts.identities or any(map(is_class, members)):
+        if any(map(is_class, members)) or not self._batches.are_worth(facts, islands.values()):
             islands = {name: it for name, it in islands.items() if not it.is_batch}
         # Other bytes for an object that is pinned elsewhere would count as a change of it.
         if not islands or facts.stand_ins:

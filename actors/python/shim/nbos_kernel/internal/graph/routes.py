@@ -54,7 +54,7 @@ class Island:
     @functools.cached_property
     def own(self) -> frozenset[int]:
         """Its pickle relies on nothing else in the group having these objects and arrays."""
-        return self.tokens.union(self.facts.arrays.keys() - self.facts.borrowed - set(self.imports))
+        return self.tokens.union(self.facts.arrays.keys() - set(self.imports))
 
 
 @stored("rebuild.island")

@@ -1,0 +1,205 @@
+"""A change among many objects of libraries pickles only its batch, and all that they share is still shared after a crash."""
+
+import random
+
+import pytest
+from beside import CRASH, MOVE, check_beside_plain, with_library
+from moving import moving
+from test_detours import LIBRARY
+from test_reading import needs_torch
+from test_segments import sent
+
+from nbos_kernel.graph.postponed import must_wait
+from nbos_kernel.wire.streams import Body
+
+ITEMS = """
+import os, signal
+class Item:
+    def __init__(self, n, link=None): self.n, self.link, self.log = n, link, [n]
+    def __repr__(self): return f"Item({self.n})"
+    def __getstate__(self):
+        with open("pickled", "a") as file: file.write("x")
+        return dict(vars(self))
+class Copying(Item):
+    def __getstate__(self): return {**vars(self), "size": len(self.link)}
+class Forgetful(Item):
+    def __getstate__(self): return {**vars(self), "_cache": None}
+class Choosy(Item):
+    def __setstate__(self, state):
+        assert not os.path.exists("refuse")
+        vars(self).update(state)
+class Interrupting(Item):
+    def __getstate__(self):
+        if os.path.exists("once"): os.remove("once"), signal.raise_signal(signal.SIGINT)
+        return vars(self).copy()
+class Hiding:
+    "As compiled code can, it keeps a reference that the collector does not see."
+    def __init__(self, it): self._cache = Hiding.get.__code__.replace(co_consts=(it,))
+    def __del__(self): pass
+    def get(self): return self._cache.co_consts[0]
+    def __reduce__(self): return Hiding, (self.get(),)
+"""
+MANY = "x = [lib.Item(n, {}) for n in range(900)]"
+PLAIN, SHARED = MANY.format(None), "s = [0]; " + MANY.format("s")
+HIDDEN = "s = [0]; " + MANY.format("lib.Hiding(s)") + "; del s"
+FRAME = "import numpy as np, pandas as pd; df = pd.DataFrame({'k': np.arange(30_000) % 300, 'v': np.arange(30_000.0)})\n"
+GROUPS = FRAME + "x = [it for _, it in df.groupby('k')]"
+NETS = "import torch; from torch import nn; torch.manual_seed(0); x = [nn.Sequential(nn.Linear(2, 2), nn.ReLU()) for _ in range(200)]"
+# Each has cells, and an expression to compare.
+CASES = {
+    "attribute": (PLAIN, "x[300].n = -1", "x[600].log.append(1)", "x[300], x[600].log"),
+    "alias": (PLAIN, "a = x[300]; b = x[500].log", "a.n = -1; b.append(1)", "a is x[300], b is x[500].log, a, b"),
+    "dictionary of an item": (PLAIN, "d = vars(x[300])", "d['n'] = -1", "d is vars(x[300]), x[300]"),
+    "shuffled and split": (PLAIN, "import random; random.Random(1).shuffle(x); y = x[:400]", "del x[:300]", "y[350] is x[50], y[:9]"),
+    "linked later": (PLAIN, "x[5].link = x[500]", "x[500].link = x[5].log", "x[5].link.link is x[5].log"),
+    "shared": (SHARED, "s.append(1)", "del s", "x[400].link.append(2)", "len({id(it.link) for it in x}), x[0].link"),
+    "shared without its first holders": (SHARED, "del s, x[800:]", "t = x[3].link", "t.append(1)", "all(it.link is t for it in x), t"),
+    "shared leads back": (SHARED, "s.append(x[300])", "s.append(x)", "x[0].link[1] is x[300], x[500].link[2] is x"),
+    "read by a hook": (SHARED, "x[300] = lib.Copying(0, s)", "s.append(1)", "getattr(x[300], 'size', 2)"),
+    "hidden": (HIDDEN, "x[300].link.get().append(1)", "len({id(it.link.get()) for it in x}), x[0].link.get()"),
+    "hidden and shared later": (
+        MANY.format("lib.Hiding([n])"),
+        "x.append(lib.Item(0, lib.Hiding(x[300].link.get())))",
+        "x[5].link = lib.Hiding(x[700].link.get())",
+        "x[-1].link.get() is x[300].link.get(), x[5].link.get() is x[700].link.get()",
+    ),
+    "hidden way to an item": (PLAIN, "x[5].link = lib.Hiding(x[500].log)", "x[500].log.append(1)", "x[5].link.get() is x[500].log"),
+    "left out by a hook": (PLAIN, "f = lib.Forgetful(0, x); f._cache = lib.Choosy(0); open('refuse', 'w').close()", "f.link is x"),
+    "kept by a library": (PLAIN, "lib.keep(x[300].log)", "len(x)", "lib.write()", "x[300].log"),
+    "records inside": (PLAIN, "r = [[n] for n in range(9000)]; x[300].link = r[5]", "r[5].append(1)", "x[300].link is r[5], r[5]"),
+    "among records": (PLAIN, "r = [[n, x[n % 900]] for n in range(9000)]", "r[300][1].n = -1", "x[300], r[1200][1] is x[300]"),
+    "sets": (MANY.format("{n, 8 * n, 'a', 'b'}"), "x[300].link ^= {0, 16}", "[list(it.link) for it in x[299:302]]"),
+    "by name": ("import math; " + MANY.format("[math.nan, sys.path]"), "x[300].n = 1", "math.nan in x[5].link, x[5].link[1] is sys.path"),
+    "own class": ("class C: k = 1\n" + MANY.format("C()"), "C.k = 2; x[300].link.k = 3", "x[5].link.k, x[300].link.k, type(x[5].link) is C"),
+    "let go": (SHARED, "import weakref; s.append(lib.Item(0)); w = weakref.ref(s[1])", "x[3].n = 0", "del s; x = []; print(w())", "w()"),
+    "frames": (GROUPS, "one = x[100]", "one['w'] = 1", "x[200].iloc[0, 1] = -1", "x[100].shape, x[200].v.sum(), x[201].v.sum()"),
+    "a column of a frame": (GROUPS, "x = [it.copy() for it in x]", "x.append(x[100].v)", "x[-1].iat.__setitem__(0, -1), x[100].v.sum()"),
+    "views": (FRAME + "a = np.zeros(90_000); " + MANY.format("a[n::900]"), "del a", "x[5].link.base[300] = 1", "x[300].link[:2]"),
+    "tied weights": (NETS, "x[5][0].weight = x[100][0].weight", "x[150][0].bias.data = x[9][0].bias.data", "x[5][0].weight.data.add_(1), "
+                     "x[9][0].bias.data.add_(1), x[100][0].weight, x[150][0].bias"),
+}
+QUICK = ("hidden and shared later", "shared without its first holders", "frames")
+
+
+def case(name):
+    return pytest.param(name, marks=[pytest.mark.heavy] * (name not in QUICK) + [needs_torch] * (NETS in CASES[name]))
+
+
+@pytest.fixture
+def library(tmp_path):
+    return with_library(tmp_path, LIBRARY + ITEMS)
+
+
+@pytest.mark.parametrize("name", map(case, CASES))
+def test_a_change_among_many_objects_survives_a_crash(library, name):
+    *cells, shown = CASES[name]
+    check_beside_plain([library, *cells, CRASH, f"print({shown})", "x.append(x.pop()) if x else 0", MOVE, f"print({shown})"])
+
+
+@pytest.mark.parametrize("start", [PLAIN, SHARED, HIDDEN], ids=["apart", "shared", "hidden"])
+def test_a_change_pickles_a_part_of_the_objects(library, start):
+    with moving() as session:
+        session.run(library, start)
+        for code in ("x[300].n = -1", "x.append(lib.Item(0))", "one = x[500]", "one.log.append(1)", "x.reverse()", "del x[700]"):
+            session.run("open('pickled', 'w').close()", code)
+            assert 0 < int(session.run("print(len(open('pickled').read()))")) < 450, code
+
+
+def test_a_new_column_of_one_frame_sends_a_part_of_them_and_a_planned_move_nothing():
+    with moving() as session:
+        whole = sent(session.attempt(FRAME + "x = [df[:500] + n for n in range(800)]"))
+        assert sent(session.attempt("x[400]['w'] = 1")) < whole / 8
+        assert [it["key"] for delta, _ in session.manifest.barrier(session.here) for it in delta["groups"] if it["names"]] == []
+
+
+def test_the_groups_of_a_frame_have_their_memory_once_after_a_crash():
+    check_beside_plain([GROUPS, "x[5]['w'] = 1", CRASH, "print(len({id(it.v.values.base) for it in x}))"])
+
+
+def test_a_process_without_a_lease_sees_the_libraries_inside_batches(library):
+    with moving() as session:
+        session.run(library, "import fractions; " + MANY.format("n == 300 and fractions.Fraction(1, 2)"))
+        _, group, content = session.manifest.groups["x"]
+        assert group["buffers"] and must_wait(group, Body(content[: group["size"]], []), {"fractions"})
+
+
+@pytest.mark.heavy
+def test_a_pin_among_many_objects_has_the_name_of_its_variable(library):
+    with moving() as session:
+        session.run(library, PLAIN, "import socket; x[300].link = socket.socket()")
+        assert session.pinned() == ["x"]
+        session.run("x[300].link = None", "x[5].n = -1")
+        session.crash()
+        assert (session.run("x[5]"), session.pinned()) == ("Item(-1)", [])
+
+
+@pytest.mark.heavy
+def test_an_object_that_one_host_cannot_load_spares_its_batch_and_comes_back(library):
+    with moving() as session:
+        session.run(library, PLAIN + "; x[300] = lib.Choosy(7)", "open('refuse', 'w').close()")
+        session.move()
+        assert session.attempt("x[300].n").reply["ename"] == "PinnedError"
+        session.run("lib.os.remove('refuse'); x[301].n += x[299].n")
+        session.crash()
+        assert session.run("x[300:302]") == "[Item(7), Item(600)]"
+
+
+def test_a_batch_whose_capture_was_interrupted_is_sent_later(library):
+    with moving() as session:
+        session.run(library, SHARED)
+        session.attempt("open('once', 'w').close(); x[5].n = -1; x[500].link = lib.Interrupting(7)")
+        assert "NB0906" in "".join(session.notices)
+        session.run("len(x)")
+        session.crash()
+        assert session.run("x[5], x[500].link, x[5].link is s") == "(Item(-1), Item(7), True)"
+
+
+STEPS = """
+{x}[{i}].n = -{j}
+{x}[{i}].log.append({j})
+{x}[{i}] = lib.Item({j})
+{x}[{i}] = lib.Item({x}[{i}].n, {x}[{i}].link)
+{x}[{i}] = {y}[{j}]
+{x}[{i}].link = {y}[{j}]
+{x}[{i}].link = {y}[{j}].log
+{x}[{i}].link = {y}[{j}].link
+{x}[{i}].link = lib.Hiding({x}[{j}].log); {x}.append({x}[{j}]); {x}[{i}].also = {x}[{j}].log
+{x}[{i}].log = list({x}[{i}].log)
+{x}[{i}].link = s
+{x}.reverse()
+{x}[:200] = [lib.Item(n, s) for n in range(200)]
+{x} = {x}[:]
+{x} = [lib.Item(n) for n in range(700)]
+one = {x}[{i}]
+one.n = -{j}
+s = {x}[{i}].log
+s = [{j}]
+s.append({j})
+rows[{i}] = {x}[{j}].log
+rows[{i}] = {x}[{j}]
+{x}[{i}].link = rows[{j}]
+rows = [[n] for n in range(2000)]
+""".strip().splitlines()
+STATE = """
+def state(*work):
+    import zlib
+    work, numbers, found = list(work), {}, []
+    for it in work:
+        it = it.get() if type(it) is lib.Hiding else it
+        if type(it) in (list, lib.Item) and id(it) not in numbers:
+            numbers[id(it)] = len(numbers),
+            work += [len(it), *it] if type(it) is list else [it.n, it.link, it.log]
+        found.append(numbers.get(id(it), it))
+    print(len(numbers), zlib.crc32(repr(found).encode()))
+"""
+
+
+@pytest.mark.parametrize("seed", [pytest.param(it, marks=[pytest.mark.heavy] * (it > 0)) for it in range(8)])
+def test_a_standby_follows_random_changes(library, seed):
+    pick = random.Random(seed).choice
+    steps = [library, STATE, SHARED + "; y = [lib.Item(n) for n in range(700)]; one = y[0]; rows = [[n] for n in range(2000)]"]
+    places = range(0, 700, 53)
+    for _ in range(6 if seed else 2):
+        steps += [pick(STEPS).format(x=pick("xy"), y=pick("xy"), i=pick(places), j=pick(places)) for _ in range(15)]
+        steps += [CRASH, "state(x, y, one, s, rows)"]
+    check_beside_plain(steps)
