@@ -81,6 +81,7 @@ pub(super) fn serve(request: Object) -> Result<Owned> {
                 let mut ends = Map::default();
                 integers(request.list_item(9)?).try_for_each(|it| ends.try_push((it as usize, ())))?;
                 fingerprint.ends = Some((ends, request.list_item(10)?.hold()));
+                fingerprint.has_nodes = index(request.list_item(11)?)? != 0;
             }
             let (root, explain) = (request.list_item(2)?.hold(), request.list_item(3)?);
             let signature = fingerprint.of(root, explain, integers(request.list_item(4)?))?;

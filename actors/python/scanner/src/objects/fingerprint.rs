@@ -19,6 +19,8 @@ pub(super) struct Fingerprint<'a> {
     numbers: &'a Numbers,
     /// The reference counts of mutable objects are part of the signature.
     pub counts: bool,
+    /// The numbers of nodes are part of it too. A description at the address of a dead node then changes it needlessly.
+    pub has_nodes: bool,
     /// This list gets the signature so far before each call of the shim, which may then stop early.
     pub trail: Option<Owned>,
     /// The list gets the named objects at these addresses, as they are met.
@@ -38,6 +40,7 @@ impl<'a> Fingerprint<'a> {
             reader,
             numbers,
             counts: false,
+            has_nodes: true,
             trail: None,
             ends: None,
             signature: 0,
@@ -177,7 +180,8 @@ impl<'a> Fingerprint<'a> {
         } else {
             0
         };
-        Ok(Sort::List.sign(u64::from(count) << 32 | u64::from(self.numbers.near(address).unwrap_or(u32::MAX))))
+        let number = self.has_nodes.then(|| self.numbers.near(address)).flatten();
+        Ok(Sort::List.sign(u64::from(count) << 32 | u64::from(number.unwrap_or(u32::MAX))))
     }
 }
 

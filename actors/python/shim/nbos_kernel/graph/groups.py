@@ -177,8 +177,8 @@ class Groups:
         self.doubts = 0
         # The variables that the scanner has refused, with the identities of their values.
         self.refused: dict[str, int] = {}
-        # The members whose batches have come to nothing.
-        self.unsplit: set[str] = set()
+        # The variables whose batches have come to nothing, each with the first token that it had.
+        self.unsplit: set[tuple[str, int]] = set()
 
     def add(self, group: Group) -> None:
         if group.key in self.by_key:
@@ -226,7 +226,7 @@ class Groups:
             routes.islands = {name: it for name, it in routes.islands.items() if it not in gone}
             routes.dissolved += sum(it.facts.weight for it in gone if it.is_batch)
             if routes.dissolved > sum(it.facts.weight for it in group.islands):
-                self.unsplit.update(group.members)
+                self.unsplit.update((name, token) for name in group.names for token in routes.parts[name].tokens[:1])
             if not routes.islands:
                 group.routes = None
 

@@ -154,7 +154,7 @@ class Look:
         groups, done, rest = self._session.groups, set[str](), list[str]()
         for it in [it for it in groups.of(touched) if it.routes]:
             with self._session.costs.of(it.members):
-                self._sealer.verify(it)
+                self._sealer.compare_figures(it)
         for key, aliases in appendix.wanted(self._session, touched).items():
             members = groups.by_key[key].members
             with self._session.costs.of(members):
@@ -250,7 +250,7 @@ class Look:
         if any(session.bindings.ids.get(name) != id(session.namespace[name]) for name in group.names):
             return False
         now = self._seals[group.key] = self._seal_of(group)
-        if now != group.seal or distrusts:
+        if now != group.seal or distrusts or not self._sealer.batches_hold(group):
             group.seal = None
         return group.seal is not None
 
@@ -258,7 +258,6 @@ class Look:
         """Seals the groups that were pickled. A thread may have changed one since, unless it is as it was before."""
         session = self._session
         self._cutter = Cutter(session.chunks)  # the last one has copies of containers, which count as references
-        self._sealer.let_go()
         if self._give_way and any(it.core for it in self._old.values()):
             # A group with an appendix has just given up a good seal. Without a new one, the cell that waits might have to walk it.
             session.codec.check, session.chunks.check = None, lambda: None
@@ -277,7 +276,8 @@ class Look:
 
     def _seal_of(self, group: Group) -> int | None:
         try:
-            return seals.of(self._session, group, self._sealer.nans, old=None if self._session.chunks.copies else group.seal)
+            old = None if self._session.chunks.copies else group.seal
+            return seals.of(self._session, group, self._sealer.nans, old=old, found=self._sealer.found)
         except Interrupted:
             if self._give_way:
                 raise
@@ -454,7 +454,7 @@ class Look:
         try:
             sound = {m: stand_in(v, m, broken[m]) if m in broken and not is_class(m) else v for m, v in values.items()}
             dump = partial(session.codec.dump if scan else session.codec.dump_isolated, sound, group.facts, context)
-            with_islands = partial(island_dump.dump, session, group, self._sealer.shared, context, dump)
+            with_islands = partial(island_dump.dump, session, group, self._sealer.found, context, dump)
             payload = heap_dump.dump(session, group, self._old, scan, context, with_islands)
             if context.heap is not None:
                 group.units = context.heap.units

@@ -12,6 +12,7 @@ import collections
 import gc
 import itertools
 from collections.abc import Callable, Container, Iterator
+from types import CellType
 from typing import Any, TypeVar
 
 from nbos_kernel.compat import cloudpickle
@@ -30,6 +31,7 @@ from nbos_kernel.objects.singletons import Singletons
 from nbos_kernel.objects.survey import MANY, is_large
 from nbos_kernel.settings.modules import PREFIX as MODULE_PREFIX
 from nbos_kernel.settings.modules import contents_of
+from nbos_kernel.wire.streams import BUFFER_MIN
 
 Made = TypeVar("Made")
 
@@ -38,6 +40,8 @@ _STRIDE = 4096
 _ODD = 16
 # An ordered table with more items may be an entry of a batch, as the saved state of a model.
 _SHORT = 8
+# So many bytes take as long to send as an object takes to pickle.
+_HEAVY = 4096
 _NOTHING, _PARTS, _INSTANCE, _DESCRIBED = Sharing.NOTHING, Sharing.PARTS, Sort.INSTANCE, Sort.DESCRIBED
 # Most objects are in one of these: told apart here, and not by a kind, because that is faster.
 _LIST, _DICT, _TUPLE = "list", "dict", "tuple"
@@ -119,7 +123,7 @@ class Walker:
         # If this is set, it gets the objects that may be entries of ``islands``, each with the members that hold it.
         self.put_off: dict[int, tuple[Any, list[str]]] | None = None
         # If this is set, it is `Batches.takes`.
-        self.batches: Callable[[str, Any, bool], bool] | None = None
+        self.batches: Callable[[str, Any, bool, bool], bool] | None = None
         self._is_in_batch = False
         self._in_batches: dict[type, list[Any]] = collections.defaultdict(list)
         # By member, the earlier members whose objects it has met.
@@ -185,6 +189,14 @@ class Walker:
                 self._check()
         finally:
             self.put_off = put_off
+
+    def is_new(self, key: int) -> bool:
+        return key not in self.seen or key in self._ahead
+
+    def finish_with(self, obj: Any) -> None:
+        """It is not new any more, whatever the walk has made of it."""
+        self.meet(obj)
+        self._ahead.discard(id(obj))
 
     def has_met(self, tokens: frozenset[int]) -> bool:
         is_scanned = self.scan is not None and self.scan.has_begun and self.scan.met(list(tokens))
@@ -318,7 +330,7 @@ class Walker:
                         self._nan(obj)
             elif container is _DICT:
                 if cls is not dict and takes and _SHORT < len(obj) < MANY and id(obj) not in self.seen:
-                    if takes(self._member, obj, self._may_enter):
+                    if takes(self._member, obj, self._may_enter, True):
                         continue
                 if cls is not dict and obj.__dict__ and id(obj) not in self.seen:
                     stack.append(obj.__dict__)
@@ -341,8 +353,12 @@ class Walker:
                     else:
                         self._below(kind, obj)
             elif self._is_notebook_class(cls) or self._singletons.find(obj) is None:
-                if takes and id(obj) not in self.seen and takes(self._member, obj, self._may_enter):
-                    continue
+                if takes and id(obj) not in self.seen and cls is not CellType:
+                    # The scanner is faster for plain instances, unless other objects keep their run short.
+                    is_plain = self._may_enter and sort >= _INSTANCE
+                    if takes(self._member, obj, self._may_enter, not is_plain or run < facts.weight):
+                        run -= is_plain
+                        continue
                 if not share(id(obj)):
                     if id(obj) not in self._ahead:
                         continue
@@ -512,6 +528,11 @@ class Walker:
         self._keep.append(obj)
         if self.meet(obj):
             self._ahead.add(id(obj))
+
+    def weighs(self, size: int) -> None:
+        """It has memory of so many bytes. Larger memory has chunks of its own, and costs the pickle nothing."""
+        if size < BUFFER_MIN:
+            self.found.weight += size // _HEAVY
 
     def lies_at(self, memory: int) -> bool:
         """As `meet`, for memory that is known by its address."""

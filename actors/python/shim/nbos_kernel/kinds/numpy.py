@@ -62,6 +62,8 @@ class Array(Kind):
             own = getattr(array, "__dict__", None) or {}
             walker.push(*(value for name, value in own.items() if name not in arrays.LENDER_ATTRIBUTES))
         walker.writes(root)
+        if root is array and type(array) is numpy.ndarray:
+            walker.weighs(array.nbytes)
 
     def reduce(self, pickler: StatePickler, array: Any) -> Any:
         if type(array) is numpy.ndarray and array.base is None and array.dtype.kind in "biufc" and array.flags.carray and array.size:

@@ -370,6 +370,8 @@ def _walk_values(walker: Walker, values: Any) -> None:
         root, _ = arrays.root_of(memory)
         walker.found.arrays[id(root)] += 1
         walker.copies(root)
+        if memory.size == root.size:
+            walker.weighs(root.nbytes)
         if memory.dtype.hasobject and not arrays.is_cut(walker, root):
             walker.elements(arrays.elements_of(memory))
 

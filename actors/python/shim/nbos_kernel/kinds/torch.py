@@ -365,7 +365,8 @@ def _content(storage: Any) -> Any:
 
 def _share(walker: Walker, storage: Any, pointer: int) -> None:
     """Tensors of one storage travel together, and with the array whose memory it is."""
-    walker.lies_at(pointer)
+    if walker.lies_at(pointer):
+        walker.weighs(storage.nbytes())
     if not storage.resizable() and storage.device.type == "cpu":
         lender = _shared_array(storage)
         walker.push(_lender_of(walker, pointer, storage.nbytes()) if lender is None else lender)

@@ -6,18 +6,15 @@ A batch is an island that may refer to objects of the *mainland*, which is the r
 from __future__ import annotations
 
 import functools
-from collections import Counter, OrderedDict
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Any
 
 from nbos_kernel.graph.groups import Group, Groups, is_variable
 from nbos_kernel.graph.walk import Walker
-from nbos_kernel.internal.graph.facts import Facts, OwnRef, merged
+from nbos_kernel.internal.graph.facts import Facts, merged
 from nbos_kernel.internal.graph.island_seals import Sealer
 from nbos_kernel.internal.graph.routes import Island, Routes, Step
-from nbos_kernel.internal.objects import layouts
-from nbos_kernel.objects.kind import known
-from nbos_kernel.objects.pins import Placeholder
 from nbos_kernel.objects.segments import Store
 
 # These count as `Facts.weight` does. The first objects of a variable stay in the mainland, with all that the others share.
@@ -26,6 +23,10 @@ OWN = 64
 FULL, SMALLEST = 256, 96
 # A lighter group is pickled as a whole.
 WORTH = 600
+# An entry of this weight ends its part. Parts with the model of one run and the optimizer of the next would form a chain.
+_HEAVY = 24
+# A part with objects of more other parts is mainland.
+_BORROWERS = 3
 _PART = "@batch:"
 
 
@@ -40,14 +41,18 @@ class Batches:
         self._entries: dict[int, tuple[Any, list[str], bool]] = {}
         self._kept: list[Island] = []
         self.parts: dict[str, Facts] = {}
-        self._full = FULL
-        # These new batches consist of several parts.
+        # Each part stands with the member and the earlier batch that had its entries.
+        self._origins: dict[str, tuple[str, Island | None]] = {}
+        # A part with a heap costs a pass over all tokens, so each one doubles the size of later parts.
+        self._heaps = 0
+        # These new batches have parts that share objects.
         self._tangled: set[Island] = set()
 
-    def takes(self, member: str, obj: Any, may_enter: bool) -> bool:
+    def takes(self, member: str, obj: Any, may_enter: bool, is_slow: bool) -> bool:
         """Whether the walk is to leave this object until it has met all members. An object keeps the place that it had."""
-        key, is_due = id(obj), self._walker.found.weight >= OWN
-        if not (is_due or self._earlier) or not _may_be_entry(type(obj)) or not is_variable(member) or member in self._groups.unsplit:
+        key, found = id(obj), self._walker.found
+        is_due = is_slow and found.weight >= OWN
+        if not (is_due or self._earlier) or not is_variable(member) or (member, *found.tokens[:1]) in self._groups.unsplit:
             return False
         for group, routes in self._earlier:
             if key in routes.batches:
@@ -57,7 +62,7 @@ class Batches:
                 break
             if key in routes.of_members:
                 return False
-            is_due = is_due or (member in routes.parts and id(self._walker.namespace[member]) in routes.of_members)
+            is_due = is_due or (is_slow and member in routes.parts and id(self._walker.namespace[member]) in routes.of_members)
         if is_due:
             self._entries.setdefault(key, (obj, [], may_enter))[1].append(member)
         return is_due
@@ -65,46 +70,50 @@ class Batches:
     def steps(self) -> Iterator[Step]:
         """One round. Each walk may come into a batch that was to be kept, so only a round without a step is the last one."""
         seen, entries = self._walker.seen, self._entries
+        earlier, self._kept = [it for group in self._met.values() for it in group.islands if it.is_batch], []
         for group in self._met.values():
-            self._sealer.verify(group)
-        earlier = [it for group in self._met.values() for it in group.islands if it.is_batch]
-        whole = (it for it in earlier if it.entries.keys() <= entries.keys() and it.is_stored(self._store))
-        self._kept = [it for it in whole if not self._walker.has_met(it.own)]
-        left = entries.keys() - seen.keys() - set[int]().union(*(it.entries for it in self._kept))
+            whole = [it for it in group.islands if it.is_batch and it.entries.keys() <= entries.keys() and not self._walker.has_met(it.own)]
+            self._sealer.found |= {key: entries[key][0] for it in whole for key in it.entries}
+            self._sealer.compare(group, whole)
+            self._kept += [it for it in whole if it.is_stored(self._store)]
+        left = set(filter(self._walker.is_new, set(entries).difference(*(it.entries for it in self._kept))))
         # The facts of a shared object come from the part that has met it first, which may be gone.
         if not left and (orphan := next((it for it in self._kept if not it.facts.borrowed <= seen.keys()), None)):
             left = set(orphan.entries)
         # The same entries in the same order give the same bytes, so a planned move has nothing to send.
         for island in earlier:
-            yield from self._steps_for([it for it in island.entries if it in left], 2 * island.facts.weight)
-        yield from self._steps_for([it for it in entries if it in left], 0)
+            yield from self._steps_for([it for it in island.entries if it in left], island)
+        yield from self._steps_for([it for it in entries if it in left], None)
 
-    def _steps_for(self, keys: list[int], room: int) -> Iterator[Step]:
+    def _steps_for(self, keys: list[int], earlier: Island | None) -> Iterator[Step]:
         queues: dict[tuple[str, bool], list[Any]] = {}
         for obj, holders, may_enter in map(self._entries.__getitem__, reversed(keys)):
-            if id(obj) not in self._walker.seen:
+            if self._walker.is_new(id(obj)):
                 queues.setdefault((holders[0], may_enter), []).append(obj)
         for (member, may_enter), queue in queues.items():
             while queue:
-                yield member, functools.partial(self._walk, queue, room, may_enter)
+                yield member, functools.partial(self._walk, queue, member, earlier, may_enter)
 
-    def _walk(self, queue: list[Any], room: int, may_enter: bool) -> Facts:
-        name = _PART + str(len(self.parts))
+    def _walk(self, queue: list[Any], member: str, earlier: Island | None, may_enter: bool) -> Facts:
+        name, walker = _PART + str(len(self.parts)), self._walker
         facts = self.parts[name] = Facts()
+        self._origins[name] = member, earlier
+        room, heavy = (FULL, _HEAVY) if earlier is None else (2 * earlier.facts.weight,) * 2
 
         def objects() -> Iterator[Any]:
-            while queue and facts.weight < max(room, self._full):
-                if id(obj := queue.pop()) not in self._walker.seen:
+            before = 0
+            while queue and facts.weight < room << self._heaps and facts.weight - before < heavy << self._heaps:
+                if walker.is_new(id(obj := queue.pop())):
+                    before = facts.weight
                     yield obj
-                    self._walker.meet(obj)  # a heap may have taken it, or nothing at all
+                    walker.finish_with(obj)
 
-        self._walker.batch(name, objects(), facts, may_enter=may_enter)
-        if facts.nodes:
-            self._full *= 2  # each part with a heap costs a pass over all tokens
+        walker.batch(name, objects(), facts, may_enter=may_enter)
+        self._heaps += bool(facts.nodes)
         return facts
 
     def lenders(self, *batches: Island) -> set[str]:
-        """The members and parts with objects that these batches share, or that any kept one does."""
+        """The members and parts with the imports of these batches, or of all kept ones."""
         seen = self._walker.seen
         return {seen[key] for it in batches or self._kept for key in it.imports if key in seen}
 
@@ -112,25 +121,28 @@ class Batches:
         """The walk is over. The routes get all parts, and each joins the members that lead to it."""
         if not self._entries:
             return
-        walker, seen, names = self._walker, self._walker.seen, dict[str, str]()
+        walker, seen = self._walker, self._walker.seen
         entries_of: dict[str, list[int]] = {}
         for key in filter(seen.__contains__, self._entries):
             entries_of.setdefault(seen[key], []).append(key)
-        islands = {f"{_PART}kept:{at}": it for at, it in enumerate(self._kept)}
-        of_kept = {key: name for name, it in islands.items() for key in it.entries}
-        lenders = {name: self.lenders(it) for name, it in islands.items()}
-        for together in self._apart(self.lenders()):
-            facts, keys = merged(map(self.parts.__getitem__, together)), [key for it in together for key in entries_of.get(it, ())]
+        islands, taken = {f"{_PART}kept:{at}": it for at, it in enumerate(self._kept)}, set[str]()
+        ways = {(name, lender) for name, it in islands.items() for lender in self.lenders(it)}
+        for clumps in self._packed(self._clumps()):
+            names = [name for it in clumps for name in it]
+            facts, keys = merged(map(self.parts.__getitem__, names)), sorted(key for it in names for key in entries_of.get(it, ()))
             facts.borrowed.difference_update(tokens := frozenset(facts.tokens))
-            if facts.weight >= SMALLEST and facts.borrowed.isdisjoint(facts.addresses):
-                islands[together[0]] = Island({it: OwnRef(self._entries[it][0]) for it in sorted(keys)}, facts, tokens, is_batch=True)
-                lenders[together[0]] = set[str]().union(*(routes.leads_to.pop(it, ()) for it in together)).difference(together)
-                self._tangled.update([islands[together[0]]] if together[1:] else ())
-                names |= dict.fromkeys(together, together[0])
-        routes.parts |= {name: it for name, it in self.parts.items() if name not in names} | {n: it.facts for n, it in islands.items()}
+            if keys and facts.weight >= SMALLEST:
+                island = islands[names[0]] = Island(dict.fromkeys(keys), facts, tokens, is_batch=True)
+                self._sealer.found |= {it: self._entries[it][0] for it in keys}
+                self._tangled.update([island] if len(names) > len(clumps) else ())
+                taken.update(names)
+                ways.update((names[0], end) for it in names for end in walker.leads_to.get(it, set()) - taken)
+        routes.parts |= {name: it for name, it in self.parts.items() if name not in taken} | {n: it.facts for n, it in islands.items()}
         routes.islands |= islands
-        ways = {(holder, of_kept.get(key) or names.get(seen[key], seen[key])) for key, it in self._entries.items() for holder in it[1]}
-        for start, end in [*ways, *((name, it) for name in lenders for it in lenders[name])]:
+        routes.leads_to = {name: it for name, it in routes.leads_to.items() if name not in taken}
+        of_entry = {key: name for name, it in islands.items() for key in it.entries}
+        ways.update((holder, of_entry.get(key) or seen[key]) for key, it in self._entries.items() for holder in it[1])
+        for start, end in ways:
             walker.tie((start, end))
             routes.leads_to.setdefault(start, set()).add(end)
 
@@ -139,24 +151,31 @@ class Batches:
         apart = (it.facts.weight for it in islands if it.is_batch and not (it in self._tangled and 2 * it.facts.weight > facts.weight))
         return WORTH <= facts.weight <= 2 * sum(apart) and not (facts.cuts or facts.identities)
 
-    def _apart(self, mainland: set[str]) -> list[list[str]]:
-        """The new parts that can be batches. A part joins the only other one that leads into it, and with several it is mainland."""
-        leads_to = self._walker.leads_to
-        mainland |= leads_to.keys() - self.parts.keys()
-        mainland |= {name for name, count in Counter(it for ends in leads_to.values() for it in ends).items() if count > 1}
+    def _clumps(self) -> list[list[str]]:
+        """The new parts that are no mainland, each together with those that it shares objects with."""
+        leads_to, seen = self._walker.leads_to, self._walker.seen
+        mainland = self.lenders().union(self._walker.facts, leads_to.keys() - self.parts.keys())
+        mainland |= {name for name, count in Counter(it for ends in leads_to.values() for it in ends).items() if count > _BORROWERS}
         mainland |= {name for name, it in self.parts.items() if it.needs_group()}
         while further := {it for name in mainland for it in leads_to.get(name, ())} - mainland:
             mainland |= further
-        together = {name: [name] for name in self.parts if name not in mainland}
-        for name in list(together):
-            for other in sorted(leads_to.get(name, set()) - mainland):
-                together[name] += together.pop(other, ())
-        return list(together.values())
+        clump_of = {name: [name] for name in self.parts if name not in mainland}
+        for name in clump_of:
+            for other in sorted(leads_to.get(name, set()) & clump_of.keys()):
+                if (own := clump_of[name]) is not clump_of[other]:
+                    clump_of[other] += own
+                    clump_of.update(dict.fromkeys(own, clump_of[other]))
+        # Memory that is known by its address cannot be an import.
+        bound = {name for name, it in self.parts.items() if any(seen[key] not in clump_of for key in it.borrowed & it.addresses)}
+        return [it for name, it in clump_of.items() if it[0] == name and bound.isdisjoint(it)]
 
-
-@functools.lru_cache(maxsize=4096)
-def _may_be_entry(cls: Any) -> bool:
-    """The scanner is faster for the classes that it takes. A weak reference would keep torch from swapping a tensor."""
-    is_memory = any(map(layouts.can_lend, cls.__mro__))
-    is_slow = not layouts.likely_sort(cls) or cls is OrderedDict
-    return bool(cls.__weakrefoffset__) and is_slow and not (is_memory or known(cls).forms_islands or cls is Placeholder)
+    def _packed(self, clumps: list[list[str]]) -> list[list[list[str]]]:
+        """The clumps of each batch. They have one origin, or the batch would join variables that share nothing."""
+        batches, weight, origin = list[list[list[str]]](), 0, None
+        for clump in clumps:
+            if origin != (origin := self._origins[clump[0]]) or weight >= FULL:
+                batches.append([])
+                weight = 0
+            batches[-1].append(clump)
+            weight += sum(self.parts[it].weight for it in clump)
+        return batches

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-import inspect
 import operator
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterable
+from types import BuiltinMethodType, MethodType, ModuleType
 from typing import Any, NamedTuple
 
 from nbos_kernel.graph.codec import Context
@@ -23,6 +23,7 @@ from nbos_kernel.internal.graph.island_pickle import NoIsland
 from nbos_kernel.internal.graph.routes import Island, load
 from nbos_kernel.internal.graph.stale import passes
 from nbos_kernel.internal.objects import scanner
+from nbos_kernel.objects.classify import defines, is_a
 from nbos_kernel.objects.kind import Call
 from nbos_kernel.objects.segments import Stored
 from nbos_kernel.wire.delta import Packed, spill
@@ -41,18 +42,19 @@ class _Draft(NamedTuple):
     marks: list[Any]
 
 
-def dump(session: Session, group: Group, shared: dict[int, Any], context: Context, whole: Callable[[], Payload]) -> Payload:
-    """Calls `whole` with the islands in its context. `shared` has the imports of the batches that are kept."""
-    return _Dump(session, group, shared, context).run(whole) if group.islands else whole()
+def dump(session: Session, group: Group, found: dict[int, Any], context: Context, whole: Callable[[], Payload]) -> Payload:
+    """Calls `whole` with the islands in its context. `found` is that of the look's `Sealer`."""
+    return _Dump(session, group, found, context).run(whole) if group.islands else whole()
 
 
 class _Dump:
-    def __init__(self, session: Session, group: Group, shared: dict[int, Any], context: Context) -> None:
-        self._session, self._group, self._shared, self._context = session, group, shared, context
+    def __init__(self, session: Session, group: Group, found: dict[int, Any], context: Context) -> None:
+        self._session, self._group, self._found, self._context = session, group, found, context
         self._imports = {key for it in group.islands for key in it.imports}
         self._drafts: dict[Island, _Draft] = {}
         self._waiting = [it for it in group.islands if it.packed is None]
         self._attempts = Counter[frozenset[int]]()
+        self._failures = 0
         self._standing = set(group.islands)
         self._of_entry = {key: it for it in group.islands for key in it.entries}
         # By identity, the island that has an object.
@@ -83,7 +85,7 @@ class _Dump:
     def _entries_of(self, island: Island) -> Iterable[tuple[int, Any]]:
         assert island.packed is not None
         marks = self._drafts[island].marks if island in self._drafts else list(map(Stored.mark, island.packed.buffers))
-        loaded = Call(load, island.packed.inline[0], marks, tuple(map(self._shared.__getitem__, island.imports)), island.libraries)
+        loaded = Call(load, island.packed.inline[0], marks, tuple(map(self._found.__getitem__, island.imports)), island.libraries)
         return ((key, (operator.getitem, (loaded, at))) for at, key in enumerate(island.entries))
 
     def _fits(self, payload: Payload) -> bool:
@@ -105,14 +107,16 @@ class _Dump:
             if self._attempts[island.tokens] > _ATTEMPTS:
                 raise NoIsland
             wanted, made = (self._imports.union(facts.borrowed, roots), self._made) if island.is_batch else (set(), {})
-            written = island_pickle.write(self._session.codec, island.objects(), facts, made, wanted, functools.partial(self._import, island))
+            written = island_pickle.write(self._session.codec, island.objects(self._found), facts, made, wanted, functools.partial(self._import, island))
             hidden = written.objects(but=island.tokens) if island.is_batch else {}
             if self._context.heap is not None and any(self._matters(hidden[it]) for it in scanner.call(b"met", list(hidden))):
                 raise NoIsland
         except (Exception, NoIsland) as error:
             if passes(error):
                 raise
-            return self._dissolve([island])
+            self._failures += island.is_batch
+            is_hopeless = self._failures >= _ATTEMPTS + len(self._drafts)
+            return self._dissolve([island, *(it for it in self._waiting if is_hopeless and it.is_batch and it in self._standing)])
         payload, island.imports, island.libraries = written.payload, written.imports, written.libraries()
         inline, pieces = payload.spilled()
         island.size, island.packed = payload.size, Packed([inline], len(inline), [])
@@ -132,7 +136,7 @@ class _Dump:
                 continue
             elif not other.hidden:
                 self._imports.add(key)
-                self._shared[key], has_imports = common[key], True
+                self._found[key], has_imports = common[key], True
                 self._again(other)
             elif other.hidden[key] == id(type(common[key])):
                 self._again(other)  # the address may be that of a dead object, which only a new pickle shows
@@ -140,7 +144,10 @@ class _Dump:
 
     def _matters(self, obj: Any) -> bool:
         """Whether each pickle would have a copy of it, in place of a name."""
-        return not (inspect.isroutine(obj) or self._session.codec.singletons.find(obj) is not None or id(obj) in self._of_classes)
+        if is_a(obj, MethodType, BuiltinMethodType):
+            return obj.__self__ is not None and not is_a(obj.__self__, type, ModuleType) and self._matters(obj.__self__)
+        is_function = callable(obj) and defines(type(obj), "__get__")
+        return not (is_function or self._session.codec.singletons.find(obj) is not None or id(obj) in self._of_classes)
 
     @functools.cached_property
     def _of_classes(self) -> set[int]:
@@ -149,7 +156,7 @@ class _Dump:
 
     def _import(self, island: Island, obj: Any) -> None:
         """An import has to be whole when the batch is loaded, so the islands to which it leads become mainland."""
-        self._shared[id(obj)] = obj
+        self._found[id(obj)] = obj
         while id(obj) not in self._followed and island in self._standing:
             entries = island_pickle.leads_to(self._session.codec, obj, self._group.facts, self._of_entry)
             if entries is None:

@@ -7,7 +7,7 @@ import operator
 import sys
 from collections.abc import Callable, Collection, Container
 from itertools import compress, repeat
-from types import CodeType, ModuleType
+from types import BuiltinMethodType, CodeType, MethodType, ModuleType
 from typing import Any
 
 from nbos_kernel.graph.codec import Codec
@@ -114,4 +114,4 @@ class _Pickler(StatePickler):
 @functools.lru_cache(maxsize=4096)
 def _can_change(cls: Any) -> bool:
     is_fixed = cls in ATOMS or cls in _SIZED or issubclass(cls, (type, ModuleType, CodeType, slice))
-    return not is_fixed and (known(cls).sharing is Sharing.OBJECT or known(cls).walk is not None)
+    return not is_fixed and (known(cls).sharing is Sharing.OBJECT or known(cls).walk is not None or cls in (MethodType, BuiltinMethodType))

@@ -23,8 +23,8 @@ Step = tuple[str, Callable[[], Facts]]
 class Island:
     """Objects with a pickle of their own, which holds while the rest of their group changes. It is a figure, or one of the ``batches``."""
 
-    # The rest of the group refers only to these objects.
-    entries: dict[int, weakref.ref[Any]]
+    # The rest of the group refers only to these objects. Those of a batch have no weak references, and each look finds them again.
+    entries: dict[int, weakref.ref[Any] | None]
     facts: Facts
     tokens: frozenset[int]
     is_batch: bool = False
@@ -43,13 +43,13 @@ class Island:
     # `Groups.doubts` when the seal last held, or None if code could reach the island since.
     looked: int | None = None
 
-    def objects(self) -> list[Any]:
-        return [it() for it in self.entries.values()]
+    def objects(self, found: dict[int, Any]) -> list[Any]:
+        return [found[key] if it is None else it() for key, it in self.entries.items()]
 
     def is_stored(self, store: Store) -> bool:
         """Whether other hosts have it as it is now."""
         is_sent = self.packed is not None and all(map(store.has, self.packed.buffers))
-        return is_sent and self.seal is not None and self.looked is not None and all(it is not None for it in self.objects())
+        return is_sent and self.seal is not None and self.looked is not None and all(it() is not None for it in self.entries.values() if it)
 
     @functools.cached_property
     def own(self) -> frozenset[int]:

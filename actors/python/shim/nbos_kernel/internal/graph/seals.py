@@ -118,11 +118,11 @@ def is_of_module(group: Group) -> bool:
 
 
 def of(
-    session: Session, group: Group, nans: frozenset[int], inside: Iterable[int] = (), outside: Iterable[int] = (), *, old: int | None = None
+    session: Session, group: Group, nans: frozenset[int], inside: Iterable[int] = (), outside: Iterable[int] = (), *, old: int | None = None, found: dict[int, Any] | None = None
 ) -> int | None:
     """None if the scanner cannot tell, or unless the group has objects at all addresses `inside` and at none `outside`.
 
-    It may also be None as soon as it is sure to differ from `old`.
+    It may also be None as soon as it is sure to differ from `old`. The entries of batches go into `found`.
     """
     if not _is_current(group):
         return None
@@ -134,7 +134,10 @@ def of(
     # The describer takes out each pin that it meets.
     own = _own_pins(group)
     describer = _WithPins(session, group, own) if own else _Describer(session, group.facts)
+    describer.ends = [key for it in group.islands if it.is_batch for key in it.entries]
     seal = _sign(describer, lambda: session.values(group), named, [*inside], [*outside], old=old)
+    if found is not None:
+        found.update(zip(map(id, describer.met), describer.met))
     group.hooked = describer.hooked + sum(it.hooked for it in group.islands if it.is_batch)
     return None if own else seal
 
@@ -179,7 +182,7 @@ def of_objects(
 ) -> tuple[int | None, int, list[Any]]:
     """The seal of an island, the number of its hooks, and the objects at the `ends` that it has met."""
     describer = _Describer(session, facts)
-    describer.ends = list(ends)
+    describer.ends, describer.has_nodes = list(ends), False
     return _sign(describer, lambda: {"": objects}, chain(nans, ends), [], [], old=old), describer.hooked, describer.met
 
 
@@ -219,7 +222,7 @@ def _sign(
     try:
         values = read()
         values |= {member: (classes.skeleton(it), classes.state(it)) for member, it in values.items() if is_class(member)}
-        notes = describer.trail, describer.ends, describer.met
+        notes = describer.trail, describer.ends, describer.met, describer.has_nodes
         seal = Seal(scanner.call(b"fingerprint", how, values, describer, facts.tokens, counts, *addresses, *notes))
         seal.trail = describer.trail
         return seal
@@ -244,7 +247,7 @@ class _Describer(StatePickler):
         super().__init__(Sink(), session.namespace, session.codec.singletons, facts)
         self.session, self.facts, self.trail, self.hooked = session, facts, list[int](), 0
         self.old: int | None = None
-        self.ends, self.met = list[int](), list[Any]()
+        self.ends, self.met, self.has_nodes = list[int](), list[Any](), True
         self.after_stride: Callable[[], None] = session.codec.check or (lambda: None)
 
     @as_errors
