@@ -70,13 +70,21 @@ CASES = {
     "among records": (PLAIN, "r = [[n, x[n % 900]] for n in range(9000)]", "r[300][1].n = -1", "x[300], r[1200][1] is x[300]"),
     "sets": (MANY.format("{n, 8 * n, 'a', 'b'}"), "x[300].link ^= {0, 16}", "[list(it.link) for it in x[299:302]]"),
     "by name": ("import math; " + MANY.format("[math.nan, sys.path]"), "x[300].n = 1", "math.nan in x[5].link, x[5].link[1] is sys.path"),
-    "own class": ("class C: k = 1\n" + MANY.format("C()"), "C.k = 2; x[300].link.k = 3", "x[5].link.k, x[300].link.k, type(x[5].link) is C"),
+    "own class": (
+        "class C: k = 1\n" + MANY.format("C()"),
+        "C.k = 2; x[300].link.k = 3",
+        "x[5].link.k, x[300].link.k, type(x[5].link) is C",
+    ),
     "let go": (SHARED, "import weakref; s.append(lib.Item(0)); w = weakref.ref(s[1])", "x[3].n = 0", "del s; x = []; print(w())", "w()"),
     "frames": (GROUPS, "one = x[100]", "one['w'] = 1", "x[200].iloc[0, 1] = -1", "x[100].shape, x[200].v.sum(), x[201].v.sum()"),
     "a column of a frame": (GROUPS, "x = [it.copy() for it in x]", "x.append(x[100].v)", "x[-1].iat.__setitem__(0, -1), x[100].v.sum()"),
     "views": (FRAME + "a = np.zeros(90_000); " + MANY.format("a[n::900]"), "del a", "x[5].link.base[300] = 1", "x[300].link[:2]"),
-    "tied weights": (NETS, "x[5][0].weight = x[100][0].weight", "x[150][0].bias.data = x[9][0].bias.data", "x[5][0].weight.data.add_(1), "
-                     "x[9][0].bias.data.add_(1), x[100][0].weight, x[150][0].bias"),
+    "tied weights": (
+        NETS,
+        "x[5][0].weight = x[100][0].weight",
+        "x[150][0].bias.data = x[9][0].bias.data",
+        "x[5][0].weight.data.add_(1), x[9][0].bias.data.add_(1), x[100][0].weight, x[150][0].bias",
+    ),
 }
 QUICK = ("hidden and shared later", "shared without its first holders", "frames")
 

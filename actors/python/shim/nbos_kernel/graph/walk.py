@@ -12,7 +12,6 @@ import collections
 import gc
 import itertools
 from collections.abc import Callable, Container, Iterator
-from types import CellType
 from typing import Any, TypeVar
 
 from nbos_kernel.compat import cloudpickle
@@ -353,7 +352,7 @@ class Walker:
                     else:
                         self._below(kind, obj)
             elif self._is_notebook_class(cls) or self._singletons.find(obj) is None:
-                if takes and id(obj) not in self.seen and cls is not CellType:
+                if takes and id(obj) not in self.seen:
                     # The scanner is faster for plain instances, unless other objects keep their run short.
                     is_plain = self._may_enter and sort >= _INSTANCE
                     if takes(self._member, obj, self._may_enter, not is_plain or run < facts.weight):

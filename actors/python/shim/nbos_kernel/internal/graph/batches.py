@@ -6,8 +6,10 @@ A batch is an island that may refer to objects of the *mainland*, which is the r
 from __future__ import annotations
 
 import functools
+import pickle
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from types import CellType
 from typing import Any
 
 from nbos_kernel.graph.groups import Group, Groups, is_variable
@@ -27,6 +29,8 @@ WORTH = 600
 _HEAVY = 24
 # A part with objects of more other parts is mainland.
 _BORROWERS = 3
+# The pickler writes the first two without asking, and a cell is filled by its function.
+_NO_ENTRIES = frozenset({bytearray, pickle.PickleBuffer, CellType})
 _PART = "@batch:"
 
 
@@ -53,6 +57,8 @@ class Batches:
         key, found = id(obj), self._walker.found
         is_due = is_slow and found.weight >= OWN
         if not (is_due or self._earlier) or not is_variable(member) or (member, *found.tokens[:1]) in self._groups.unsplit:
+            return False
+        if type(obj) in _NO_ENTRIES:
             return False
         for group, routes in self._earlier:
             if key in routes.batches:

@@ -107,7 +107,9 @@ class _Dump:
             if self._attempts[island.tokens] > _ATTEMPTS:
                 raise NoIsland
             wanted, made = (self._imports.union(facts.borrowed, roots), self._made) if island.is_batch else (set(), {})
-            written = island_pickle.write(self._session.codec, island.objects(self._found), facts, made, wanted, functools.partial(self._import, island))
+            written = island_pickle.write(
+                self._session.codec, island.objects(self._found), facts, made, wanted, functools.partial(self._import, island)
+            )
             hidden = written.objects(but=island.tokens) if island.is_batch else {}
             if self._context.heap is not None and any(self._matters(hidden[it]) for it in scanner.call(b"met", list(hidden))):
                 raise NoIsland

@@ -65,7 +65,9 @@ class Sealer:
 
     def _seals_of(self, island: Island) -> tuple[int | None, list[int | None]]:
         try:
-            seal, island.hooked, met = seals.of_objects(self._session, island.objects(self.found), island.facts, self.nans, island.imports, island.seal)
+            seal, island.hooked, met = seals.of_objects(
+                self._session, island.objects(self.found), island.facts, self.nans, island.imports, island.seal
+            )
             island.looked = self._session.groups.doubts
             if seal is None or len(met) < len(island.imports):
                 return None, []

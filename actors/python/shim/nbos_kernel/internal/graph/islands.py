@@ -108,7 +108,14 @@ class Finder:
     def _island(self, keys: list[int]) -> Island | None:
         facts = merged(map(self._below.__getitem__, keys))
         tokens = frozenset(facts.tokens)
-        if facts.needs_group() or facts.classes or facts.addresses or facts.mortals or len(tokens) < _SMALLEST or not tokens.issuperset(keys):
+        if (
+            facts.needs_group()
+            or facts.classes
+            or facts.addresses
+            or facts.mortals
+            or len(tokens) < _SMALLEST
+            or not tokens.issuperset(keys)
+        ):
             return None
         # The same order gives the same bytes, so a planned move has nothing to send.
         keys = next((list(it.entries) for group in self._old.values() for it in group.islands if it.entries.keys() == set(keys)), keys)

@@ -118,7 +118,14 @@ def is_of_module(group: Group) -> bool:
 
 
 def of(
-    session: Session, group: Group, nans: frozenset[int], inside: Iterable[int] = (), outside: Iterable[int] = (), *, old: int | None = None, found: dict[int, Any] | None = None
+    session: Session,
+    group: Group,
+    nans: frozenset[int],
+    inside: Iterable[int] = (),
+    outside: Iterable[int] = (),
+    *,
+    old: int | None = None,
+    found: dict[int, Any] | None = None,
 ) -> int | None:
     """None if the scanner cannot tell, or unless the group has objects at all addresses `inside` and at none `outside`.
 

@@ -52,7 +52,8 @@ def _repeats_its_class(obj: Any, name: Any, value: Any) -> bool:
 
 def join(obj: Any, table: Any) -> None:
     """The values that its hook has made count. The object keeps a dictionary that the hook has given to others."""
-    if type(table) is not dict or not can_be_set(type(obj)) or instances.shares_attributes(obj):
+    cls: Any = type(obj)
+    if type(table) is not dict or not can_be_set(cls) or instances.shares_attributes(obj):
         return
     if (own := _own(obj)) is not None:
         for name in [it for it in table if it not in own and type(it) is str and pickle_hooks.is_derived(it)]:
