@@ -69,6 +69,9 @@ CASES = {
     "records inside": (PLAIN, "r = [[n] for n in range(9000)]; x[300].link = r[5]", "r[5].append(1)", "x[300].link is r[5], r[5]"),
     "among records": (PLAIN, "r = [[n, x[n % 900]] for n in range(9000)]", "r[300][1].n = -1", "x[300], r[1200][1] is x[300]"),
     "sets": (MANY.format("{n, 8 * n, 'a', 'b'}"), "x[300].link ^= {0, 16}", "[list(it.link) for it in x[299:302]]"),
+    "derived sets": ("class S(frozenset): pass\nx = [S([(n, 1), (n, 2), 1 << 70]) for n in range(900)]", "x.pop();", "list(x[300])"),
+    "byte arrays": ("b = [bytearray(2) for _ in range(900)]; " + MANY.format("b[n]"), "b[300][0] = 1", "x[300].link is b[300], b[300]"),
+    "arrays": ("import numpy as np; x = [np.full(4000, n) for n in range(200)]", "v = x[99][1:]", "v[0] = 0", "v.base is x[99], x[99][:3]"),
     "by name": ("import math; " + MANY.format("[math.nan, sys.path]"), "x[300].n = 1", "math.nan in x[5].link, x[5].link[1] is sys.path"),
     "own class": (
         "class C: k = 1\n" + MANY.format("C()"),
@@ -118,6 +121,16 @@ def test_a_new_column_of_one_frame_sends_a_part_of_them_and_a_planned_move_nothi
         whole = sent(session.attempt(FRAME + "x = [df[:500] + n for n in range(800)]"))
         assert sent(session.attempt("x[400]['w'] = 1")) < whole / 8
         assert [it["key"] for delta, _ in session.manifest.barrier(session.here) for it in delta["groups"] if it["names"]] == []
+
+
+def test_a_read_after_a_move_pickles_nothing_and_hides_no_later_change(library):
+    with moving() as session:
+        session.run(library, SHARED, "del x[300]")
+        session.move()
+        assert session.run("open('pickled', 'w').close()", "x[5].n", "print(open('pickled').read())") == ""
+        session.run("x[5].log.append(1)")
+        session.crash()
+        assert session.run("x[5].log") == "[5, 1]"
 
 
 def test_the_groups_of_a_frame_have_their_memory_once_after_a_crash():

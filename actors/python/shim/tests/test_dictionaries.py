@@ -26,6 +26,10 @@ def test_a_write_to_it_is_an_attribute(making, name, more):
     check_beside_plain([making, holding, MOVE, change, asking, CRASH, change, asking])
 
 
+def test_a_partial_gets_no_dictionary():
+    check_beside_plain(["from functools import partial; first = partial(max, [])", "partial(first, [1]).func is max"])
+
+
 def test_an_output_shows_what_a_later_fit_has_found():
     making = "from sklearn.linear_model import Ridge; model = Ridge(); vars(model)"
     check_beside_plain([making, MOVE, "model.fit([[0], [1]], [0, 1]);", "print(Out[1]['coef_'], list(Out[1]))"])

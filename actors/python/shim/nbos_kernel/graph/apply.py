@@ -431,7 +431,7 @@ class Apply:
         if FILLING.heaps and all(map(likely_sort, facts.types)):
             FILLING.keep_heap()
         facts.classes.update({tid: rebuild.class_by_id(tid) for tid in made_here})
-        made = Group(group["key"], members, facts)
+        made = Group(group["key"], members, facts, came_with_islands=session.codec.has_loaded_islands)
         made.cost = made.last = guess(group["size"], sum(buffer["size"] for buffer in group["buffers"]), facts)
         made.received, made.layouts = body.fingerprint(), group["buffers"][body.pieces :]
         made.pinned_names, made.pins = session.pinned_below(made, pins), pins

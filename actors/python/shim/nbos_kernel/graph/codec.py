@@ -77,6 +77,8 @@ class Codec:
         self.distrusted: dict[str, tuple[int, type, str]] = {}
         # Asked for every 64 KiB or so of a stream; it may raise to give up.
         self.check: Callable[[], None] | None = None
+        # Of the last `load`.
+        self.has_loaded_islands = False
         self.refresh()
 
     def refresh(self) -> None:
@@ -221,6 +223,8 @@ class Codec:
             persistent = Persistent(self.tags())
             persistent.resolve = imports.__getitem__
             of_islands.append(unpickler(*island.open(), persistent))
+            if salvage is not None:
+                of_islands[-1].unnamed = first.unnamed
             return of_islands[-1].load()
 
         first, rebuild.Context.load = unpickler(source, buffers, Persistent(self.tags())), load_island
@@ -231,6 +235,7 @@ class Codec:
             destructors.disarm([obj for it in (first, *of_islands) for obj in it.memo.copy().values()])
             raise
         finally:
+            self.has_loaded_islands, rebuild.Context.load = bool(of_islands), None
             of_islands.clear()
         pairs, mark = [], source.read(SKELETON_LENGTH.size)
         if mark == _DICTIONARIES:

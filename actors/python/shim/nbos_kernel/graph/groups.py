@@ -123,6 +123,7 @@ class Group:
     stale_since: int = 0
     # Only a group with islands has these.
     routes: Routes | None = None
+    came_with_islands: bool = False
     names: list[str] = field(init=False)
 
     def __post_init__(self) -> None:

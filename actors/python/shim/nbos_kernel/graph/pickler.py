@@ -156,7 +156,7 @@ class StatePickler(cloudpickle_package.Pickler):
         special = (kind := known(cls)).reduce
         if special is not None and not (callable(obj) and exports.instance(obj)):
             try:
-                if dictionaries.can_be_set(cls) and instances.shares_attributes(obj):
+                if dictionaries.can_be_set(cls) and not exports.is_bare_partial(obj) and instances.shares_attributes(obj):
                     self.lenders[id(obj)] = obj
                 return additions.with_slots(obj, special(self, obj)) if kind.added_slots else special(self, obj)
             except (RecursionError, MemoryError):
@@ -212,6 +212,8 @@ class StatePickler(cloudpickle_package.Pickler):
         cls: Any = type(members)
         if cls is set or cls is frozenset:
             return True
+        if id(members) in self.entries:
+            return False  # its island has the order
         return (cls in self._shapes or cls.__reduce__ in (set.__reduce__, frozenset.__reduce__)) and self.singleton(members) is None
 
     def _instance(self, obj: Any, shape: instances.Shape) -> Any:

@@ -34,7 +34,7 @@ class Salvager(_Base):
         self.persistent_load = persistent
         self._name = name
         # The pins of the placeholders that were made since the last variable was complete.
-        self._unnamed: list[Pin] = []
+        self.unnamed: list[Pin] = []
         # How each object was made, with the object, so that no other one gets its identity.
         self.recipes: dict[int, tuple[Any, Recipe]] = {}
 
@@ -57,7 +57,7 @@ class Salvager(_Base):
 
     def absent(self, why: str, recipe: Recipe, *, is_lost: bool = False) -> Placeholder:
         made = absent(self._name, "object", why, recipe, is_lost=is_lost)
-        self._unnamed.append(pin_of(made))
+        self.unnamed.append(pin_of(made))
         return made
 
     def replace(self, half_made: Any, instead: Placeholder) -> None:
@@ -77,9 +77,9 @@ class Salvager(_Base):
             self.replace(half_made, self.absent(cause.why, self.recipe(half_made), is_lost=cause.is_lost))
 
     def name_placeholders(self, variable: str) -> None:
-        for pin in self._unnamed if variable.isidentifier() else ():
+        for pin in self.unnamed if variable.isidentifier() else ():
             pin.name = variable
-        self._unnamed.clear()
+        self.unnamed.clear()
 
     def recipe(self, made: Any) -> Recipe:
         """How to write an object that has its content so far."""

@@ -15,8 +15,9 @@ from nbos_kernel.graph.codec import Codec
 from nbos_kernel.graph.deferred import Deferred
 from nbos_kernel.graph.groups import CLASS_PREFIX, Group, Groups, is_class
 from nbos_kernel.graph.names import Bindings
+from nbos_kernel.graph.walk import nans_of
 from nbos_kernel.graph.work import Work
-from nbos_kernel.internal.graph import pin_search
+from nbos_kernel.internal.graph import pin_search, seals
 from nbos_kernel.internal.graph.costs import Costs
 from nbos_kernel.internal.graph.stale import Stale
 from nbos_kernel.internal.objects import folding, scanner
@@ -34,6 +35,7 @@ from nbos_kernel.objects.classify import nans
 from nbos_kernel.objects.pins import BOOK, Pin, is_absent
 from nbos_kernel.packages.baggage import Baggage
 from nbos_kernel.project.directory import Project
+from nbos_kernel.settings import collector
 from nbos_kernel.settings.ambient import providers
 from nbos_kernel.settings.comms import Comms
 from nbos_kernel.settings.extensions import Extensions
@@ -54,7 +56,7 @@ from nbos_kernel.settings.places import Places, is_place
 from nbos_kernel.settings.registries import registries
 from nbos_kernel.settings.setting import Setting
 from nbos_kernel.settings.tables import Tables
-from nbos_kernel.settings.torch_options import Torch
+from nbos_kernel.settings.torch_options import Torch, neutral
 from nbos_kernel.wire.chunks import Chunks
 
 
@@ -140,7 +142,11 @@ class Session:
         """Before a cell touches a group that came from elsewhere: what are our own bytes for it?"""
         try:
             # Segments and units are too many to pickle ahead. One that comes out differently here is sent once more.
-            is_large = group.facts.cuts or group.facts.entries
+            is_large = bool(group.facts.cuts or group.facts.entries)
+            if group.came_with_islands and scanner.IS_LOADED and not group.pins:
+                # This process would cut other islands, so only a seal can show that nothing has changed.
+                with neutral(), collector.held():
+                    is_large, group.seal = True, seals.of(self, group, nans_of(self.namespace))
             group.fingerprint = group.received if is_large else self.codec.dump(self.values(group), group.facts).fingerprint()
             self.groups.unknown.pop(group.key, None)
         except Exception:  # noqa: BLE001 - not knowing them, it is sent once more

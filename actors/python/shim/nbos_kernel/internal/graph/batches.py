@@ -44,6 +44,7 @@ class Batches:
         # Each entry stands with the members that hold it, and with whether a heap may begin below it.
         self._entries: dict[int, tuple[Any, list[str], bool]] = {}
         self._kept: list[Island] = []
+        self._order: list[int] = []
         self.parts: dict[str, Facts] = {}
         # Each part stands with the member and the earlier batch that had its entries.
         self._origins: dict[str, tuple[str, Island | None]] = {}
@@ -87,6 +88,7 @@ class Batches:
         if not left and (orphan := next((it for it in self._kept if not it.facts.borrowed <= seen.keys()), None)):
             left = set(orphan.entries)
         # The same entries in the same order give the same bytes, so a planned move has nothing to send.
+        self._order = [key for it in earlier for key in it.entries if key in entries]
         for island in earlier:
             yield from self._steps_for([it for it in island.entries if it in left], island)
         yield from self._steps_for([it for it in entries if it in left], None)
@@ -129,13 +131,13 @@ class Batches:
             return
         walker, seen = self._walker, self._walker.seen
         entries_of: dict[str, list[int]] = {}
-        for key in filter(seen.__contains__, self._entries):
+        for key in filter(seen.__contains__, dict.fromkeys([*self._order, *self._entries])):
             entries_of.setdefault(seen[key], []).append(key)
         islands, taken = {f"{_PART}kept:{at}": it for at, it in enumerate(self._kept)}, set[str]()
         ways = {(name, lender) for name, it in islands.items() for lender in self.lenders(it)}
         for clumps in self._packed(self._clumps()):
             names = [name for it in clumps for name in it]
-            facts, keys = merged(map(self.parts.__getitem__, names)), sorted(key for it in names for key in entries_of.get(it, ()))
+            facts, keys = merged(map(self.parts.__getitem__, names)), [key for it in names for key in entries_of.get(it, ())]
             facts.borrowed.difference_update(tokens := frozenset(facts.tokens))
             if keys and facts.weight >= SMALLEST:
                 island = islands[names[0]] = Island(dict.fromkeys(keys), facts, tokens, is_batch=True)

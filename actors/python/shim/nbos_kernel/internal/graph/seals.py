@@ -15,11 +15,10 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from itertools import chain
 from types import CellType, CodeType, FunctionType, GetSetDescriptorType, MemberDescriptorType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.graph.groups import CLASS_PREFIX, Group, is_class, scan_cost, segments_cost
 from nbos_kernel.graph.pickler import StatePickler
-from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Facts, Walker
 from nbos_kernel.internal.kinds import hints
 from nbos_kernel.internal.kinds.twins import TWINS
@@ -37,6 +36,9 @@ from nbos_kernel.settings import modules
 from nbos_kernel.settings.modules import TRACKED
 from nbos_kernel.wire.chunks import Interrupted
 from nbos_kernel.wire.streams import Sink
+
+if TYPE_CHECKING:
+    from nbos_kernel.graph.session import Session
 
 # A group gets a seal if Python takes so many seconds for its objects.
 _WORTH = 0.002

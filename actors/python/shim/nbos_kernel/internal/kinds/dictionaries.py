@@ -24,9 +24,7 @@ _set = ctypes.PYFUNCTYPE(ctypes.c_int, ctypes.py_object, ctypes.py_object, ctype
 
 @functools.lru_cache(maxsize=4096)
 def can_be_set(cls: Any) -> bool:
-    """A partial that was asked for its dictionary has one, and a further partial is then not joined with it."""
-    is_special = issubclass(cls, (type, ModuleType, FunctionType)) or cls is functools.partial
-    return bool(cls.__dictoffset__) and not is_special and not covers_attributes(cls)
+    return bool(cls.__dictoffset__) and not issubclass(cls, (type, ModuleType, FunctionType)) and not covers_attributes(cls)
 
 
 def pairs_of(pickler: StatePickler, imports: Container[int] = ()) -> list[tuple[Any, Any]]:

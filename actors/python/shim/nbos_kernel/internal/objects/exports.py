@@ -36,12 +36,15 @@ def find(obj: Any, module: Any) -> tuple[str, str] | None:
 
 def has_name(obj: Any) -> bool:
     """Whether it may be a function that a decorator has wrapped. Most objects that can be called, such as layers, have no name."""
-    if type(obj) is functools.partial and obj.__reduce__()[2][3] is None:
-        return False  # the question would give it a dictionary
     try:
-        return callable(obj) and "__name__" in object.__getattribute__(obj, "__dict__")
+        return callable(obj) and not is_bare_partial(obj) and "__name__" in object.__getattribute__(obj, "__dict__")
     except (AttributeError, TypeError):
         return False
+
+
+def is_bare_partial(obj: Any) -> bool:
+    """Such an object must not be asked for its ``__dict__``. It would get one, and a further partial would not be joined with it."""
+    return type(obj) is functools.partial and obj.__reduce__()[2][3] is None
 
 
 def instance(obj: Any) -> tuple[str, str] | None:
