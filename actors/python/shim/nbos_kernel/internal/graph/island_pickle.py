@@ -24,6 +24,8 @@ from nbos_kernel.wire.streams import BUFFER_MIN, Payload, Sink
 
 # The pickle of an import may have so many parts of about 64 KiB, beside its large memory.
 _MOST_PARTS = 16
+# More addresses take longer to sort for the scanner than a small pickle takes to ask for them.
+_MOST_SORTED = 300
 _SIZED = frozenset({str, bytes, tuple, frozenset})
 
 
@@ -94,6 +96,8 @@ def _pickler(
     if facts.by_name:
         name = ByNamePickler(sink, codec.namespace, codec.singletons, facts, codec.by_name).persistent_id
         pickler.persistent_id = lambda it: number(it) if id(it) in wanted else None if type(it) in UNNAMED else name(it)
+    elif len(wanted) > _MOST_SORTED:
+        pickler.persistent_id = lambda it: number(it) if id(it) in wanted else None
     elif wanted:
         pickler.persistent_id = scanner.if_among(wanted, number)
     return pickler, numbers
