@@ -44,7 +44,6 @@ from nbos_kernel.wire.streams import Body, Payload, Sink, Source
 Result = TypeVar("Result")
 
 SKELETON_LENGTH = struct.Struct("<I")
-_DICTIONARIES = SKELETON_LENGTH.pack(1)
 
 # The C pickler takes about 1 KiB of stack a level; memory is only taken as far as it is used.
 DEEP_LIMIT = 100_000
@@ -169,9 +168,7 @@ class Codec:
             of=made,
             context=context,
         )
-        if pairs := dictionaries.pairs_of(pickler):
-            sink.write(_DICTIONARIES)
-            pickler.dump(pairs)
+        dictionaries.write_pairs(pickler)
         if context is not None:
             context.memo = pickler.memo
         length = sum(memoryview(part).nbytes for part in skeletons)
@@ -214,18 +211,20 @@ class Codec:
         (length,) = SKELETON_LENGTH.unpack(source.read(SKELETON_LENGTH.size))
         source.read(length)
 
-        of_islands: list[Any] = []
+        of_islands, pairs = list[Any](), list[Any]()
 
         def unpickler(source: Source, buffers: Iterator[Any], persistent: Persistent) -> Any:
             return StateUnpickler(source, persistent, buffers) if salvage is None else Salvager(source, persistent, buffers, salvage)
 
         def load_island(island: Body, imports: tuple[Any, ...]) -> Any:
-            persistent = Persistent(self.tags())
+            (stream, memory), persistent = island.open(), Persistent(self.tags())
             persistent.resolve = imports.__getitem__
-            of_islands.append(unpickler(*island.open(), persistent))
+            of_islands.append(own := unpickler(stream, memory, persistent))
             if salvage is not None:
-                of_islands[-1].unnamed = first.unnamed
-            return of_islands[-1].load()
+                own.unnamed = first.unnamed
+            entries = own.load()
+            pairs.extend(own.load() if stream.read(len(dictionaries.MARK)) else ())
+            return entries
 
         first, rebuild.Context.load = unpickler(source, buffers, Persistent(self.tags())), load_island
         try:
@@ -237,9 +236,9 @@ class Codec:
         finally:
             self.has_loaded_islands, rebuild.Context.load = bool(of_islands), None
             of_islands.clear()
-        pairs, mark = [], source.read(SKELETON_LENGTH.size)
-        if mark == _DICTIONARIES:
-            pairs, mark = first.load(), source.read(SKELETON_LENGTH.size)
+        mark = source.read(SKELETON_LENGTH.size)
+        if mark == dictionaries.MARK:
+            pairs, mark = pairs + first.load(), source.read(SKELETON_LENGTH.size)
         if mark:  # an appendix, which has no skeletons
             persistent = Persistent(self.tags())
             persistent.resolve = _resolver(first.memo.copy())

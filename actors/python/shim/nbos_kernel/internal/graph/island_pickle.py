@@ -59,8 +59,9 @@ def write(codec: Codec, obj: Any, facts: Facts, made: dict[Any, Any], wanted: Co
     pickler, numbers = _pickler(codec, Sink(codec.check), facts, wanted, found)
     pickler.made = made
     pickler.dump(Call(orders.restore, obj, Orders()) if facts.has_sets else obj)
+    dictionaries.write_pairs(pickler, wanted)
     # Only the pickle of a group can join objects that hang together by more than a reference, as the parts of a compiled one do.
-    if pickler.families or dictionaries.pairs_of(pickler, numbers) or not facts.borrowed <= numbers.keys():
+    if pickler.families or not facts.borrowed <= numbers.keys():
         raise NoIsland
     return Written(pickler, list(numbers))
 

@@ -19,6 +19,8 @@ from nbos_kernel.objects.rebuild import Context
 if TYPE_CHECKING:
     from nbos_kernel.graph.pickler import StatePickler
 
+# The pickle of the pairs follows these bytes.
+MARK = b"\1\0\0\0"
 _set = ctypes.PYFUNCTYPE(ctypes.c_int, ctypes.py_object, ctypes.py_object, ctypes.c_void_p)(("PyObject_GenericSetDict", ctypes.pythonapi))
 
 
@@ -27,7 +29,13 @@ def can_be_set(cls: Any) -> bool:
     return bool(cls.__dictoffset__) and not issubclass(cls, (type, ModuleType, FunctionType)) and not covers_attributes(cls)
 
 
-def pairs_of(pickler: StatePickler, imports: Container[int] = ()) -> list[tuple[Any, Any]]:
+def write_pairs(pickler: StatePickler, imports: Container[int] = ()) -> None:
+    if pairs := _pairs_of(pickler, imports):
+        pickler.sink.write(MARK)
+        pickler.dump(pairs)
+
+
+def _pairs_of(pickler: StatePickler, imports: Container[int]) -> list[tuple[Any, Any]]:
     """The objects of a finished pickle whose dictionaries are in there too."""
     if not pickler.lenders or Context.has_older_nodes:
         return []
