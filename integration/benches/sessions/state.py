@@ -43,6 +43,22 @@ ARRAYS = f"import numpy as np; first = np.random.rand({2**25 * SIZE // 1000}); a
 ARRAY_CELLS = ("arrays[3][:5].sum()", "(lambda it: it[7][9])(arrays)", "arrays[5][1000] += 1")
 SHARING = "import random; train, shuffled = rows[: len(rows) * 4 // 5], random.sample(rows, len(rows))"
 RECORD_CELLS = ("rows[5]['name']", "next(iter(train))['id']", "shuffled[9]['score'] += 1")
+# Each has the cell that makes it, and cells that read and change one item.
+COLLECTIONS = {
+    "500 frames": (
+        "prices = {n: pd.DataFrame(np.random.rand(2000, 2), columns=['open', 'close']) for n in range(500)}",
+        ("prices[200].shape", "prices[200]['close'] += 1"),
+    ),
+    "2,000 groups of a frame": (
+        "users = dict(list(pd.DataFrame({'user': np.arange(300_000) % 2000, 'item': 'a', 'stars': 1.0}).groupby('user')))",
+        ("users[900].shape", "users[900]['stars'] += 1"),
+    ),
+    "eight forests": (
+        "X = np.random.rand(500, 5); runs = [{'model': RandomForestRegressor().fit(X, X[:, 0]), 'score': 0} for _ in range(8)]",
+        ("runs[3]['score'] += 1", "runs[3]['model'].n_estimators += 1"),
+    ),
+    "800 arrays of 50 kB": ("patches = [np.random.rand(80, 80) for _ in range(800)]", ("del patches[300]",)),
+}
 PARTICLES = """
 class Particle:
     def __init__(self, x):
@@ -199,6 +215,14 @@ class Bench:
         self.row("Results", "a slice and a shuffle of the list: more than on the plain server", f"{1000 * (shared - alone):.0f} ms", "", "")
         self.looks(kernels, RECORD_CELLS, 100)
 
+    def collections(self) -> None:
+        for name, (making, cells) in COLLECTIONS.items():
+            kernels = self.both("import time, numpy as np, pandas as pd; from sklearn.ensemble import RandomForestRegressor")
+            kernels[0].run(making)
+            capture = wait_for_reply(kernels[1], f"{making}; print(time.time())")
+            self.row("Results", f"{name}: the first capture, from the cell's end to its reply", f"{1000 * capture:.0f} ms", "", "")
+            self.looks(kernels, cells, 100)
+
     def looks(self, kernels: list[Kernel], cells: tuple[str, ...], most: float) -> None:
         for code in cells:
             self.nbos.rest()
@@ -303,6 +327,7 @@ def five_starts(server: Server) -> float:
 PARTS: dict[str, tuple[str, Callable[[Bench], None]]] = {
     "arrays": ("4 GiB of arrays", Bench.arrays),
     "records": ("A million records in three lists", Bench.records),
+    "collections": ("Many objects of libraries", Bench.collections),
     "loops": ("The user's own code", Bench.loops),
     "background": ("The user's own code beside work of nbos", Bench.background),
     "starts": ("Kernel starts", Bench.starts),
