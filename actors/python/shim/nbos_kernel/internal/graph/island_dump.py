@@ -12,6 +12,7 @@ import operator
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterable
+from pickle import PickleBuffer
 from types import BuiltinMethodType, MethodType, ModuleType
 from typing import Any, NamedTuple
 
@@ -27,7 +28,7 @@ from nbos_kernel.objects.classify import defines, is_a
 from nbos_kernel.objects.kind import Call
 from nbos_kernel.objects.segments import Stored
 from nbos_kernel.wire.delta import Packed, spill
-from nbos_kernel.wire.streams import Payload
+from nbos_kernel.wire.streams import BUFFER_MIN, Payload
 
 # A batch or its group is pickled so often at most, each time with further imports.
 _ATTEMPTS = 3
@@ -64,7 +65,6 @@ class _Dump:
         for it in group.islands:
             self._owners |= dict.fromkeys(it.tokens, it)
         self._followed: set[int] = set()
-        self._made: dict[Any, Any] = {}
 
     def run(self, whole: Callable[[], Payload]) -> Payload:
         context, attempts = self._context, 0
@@ -106,7 +106,7 @@ class _Dump:
         try:
             if self._attempts[island.tokens] > _ATTEMPTS:
                 raise NoIsland
-            wanted, made = (self._imports.union(facts.borrowed, roots), self._made) if island.is_batch else (set(), {})
+            wanted, made = (self._imports.union(facts.borrowed, roots), self._context.made) if island.is_batch else (set(), {})
             written = island_pickle.write(
                 self._session.codec, island.objects(self._found), facts, made, wanted, functools.partial(self._import, island)
             )
@@ -136,6 +136,8 @@ class _Dump:
                 self._dissolve([other])
             elif not self._matters(common[key]):
                 continue
+            elif type(common[key]) is Call:
+                self._dissolve([it for it in self._standing if it.is_batch])  # no seal would find this import again
             elif not other.hidden:
                 self._imports.add(key)
                 self._found[key], has_imports = common[key], True
@@ -146,6 +148,9 @@ class _Dump:
 
     def _matters(self, obj: Any) -> bool:
         """Whether each pickle would have a copy of it, in place of a name."""
+        if type(obj) is Call or type(obj) is PickleBuffer:
+            # Reducers share such memory only in order to save room.
+            return any(type(it) is PickleBuffer and memoryview(it).nbytes >= BUFFER_MIN for it in getattr(obj, "arguments", ()))
         if is_a(obj, MethodType, BuiltinMethodType):
             return obj.__self__ is not None and not is_a(obj.__self__, type, ModuleType) and self._matters(obj.__self__)
         is_function = callable(obj) and defines(type(obj), "__get__")
@@ -193,7 +198,7 @@ class _Dump:
             del self._of_entry[key]
 
     def _send(self) -> None:
-        self._made.clear()
+        self._context.made.clear()
         while self._drafts:
             island, (payload, hidden, marks) = self._drafts.popitem()
             island.packed = spill(payload, self._session.chunks)
