@@ -175,17 +175,18 @@ class Walker:
             self.put_off = put_off
         return facts
 
-    def batch(self, name: str, objects: Iterator[Any], facts: Facts, *, may_enter: bool) -> None:
-        """As `entry`. The next object is asked for when the walk has finished the last one."""
+    def batch(self, name: str, objects: Iterator[Any], facts: Facts, *, may_enter: bool) -> int:
+        """As `entry`. The next object is asked for when the walk has finished the last one. Gives the number of steps."""
         self._start(name)
         del self.facts[name]
         self.found, put_off, self.put_off, self._is_in_batch, self._may_enter = facts, self.put_off, None, True, may_enter
         try:
-            self._walk([], objects)
+            steps = self._walk([], objects)
             if self._outside:
                 self.outside(self._outside)
             if self._check is not None:
                 self._check()
+            return steps
         finally:
             self.put_off = put_off
 
@@ -276,7 +277,7 @@ class Walker:
             self.found.identities, self.found.by_name = set(objects), True
             self._walk(list(objects.values()))
 
-    def _walk(self, stack: list[Any], more: Iterator[Any] | None = None) -> None:
+    def _walk(self, stack: list[Any], more: Iterator[Any] | None = None) -> int:
         self._stack, facts = stack, self.found
         atoms, containers, by_name, share = ATOMS, _CONTAINERS, self._by_name, self.share
         frozen: set[int] = set()
@@ -384,6 +385,7 @@ class Walker:
                 elif not queues.walk(self, obj):
                     stack += [it for it in referents(obj) if type(it) not in ATOMS and it is not cls]
         self._find_crowds(walked)
+        return steps
 
     def _find_crowds(self, walked: dict[type, list[Any]]) -> None:
         if walked and self.scan is not None and (self._is_in_batch or (self._member in self.facts and (self._may_enter or self._outside))):
@@ -578,8 +580,7 @@ class Walker:
             self.leads_to.setdefault(self._member, set()).add(other)
 
     def _is_notebook_class(self, cls: type) -> bool:
-        known = self._notebook_classes.get(cls)
-        if known is None:
+        if (known := self._notebook_classes.get(cls)) is None:
             known = self._notebook_classes[cls] = is_notebook_class(cls)
         return known
 

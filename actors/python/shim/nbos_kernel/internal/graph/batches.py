@@ -29,6 +29,8 @@ WORTH = 600
 _HEAVY = 24
 # A part with objects of more other parts is mainland.
 _BORROWERS = 3
+# The walk seldom takes more steps than these for a unit of weight.
+_STEPS = 32
 # The pickler writes the first two without asking, and a cell is filled by its function.
 _NO_ENTRIES = frozenset({bytearray, pickle.PickleBuffer, CellType})
 _PART = "@batch:"
@@ -48,8 +50,7 @@ class Batches:
         self.parts: dict[str, Facts] = {}
         # Each part stands with the member and the earlier batch that had its entries.
         self._origins: dict[str, tuple[str, Island | None]] = {}
-        # A part with a heap costs a pass over all tokens, so each one doubles the size of later parts.
-        self._heaps = 0
+        self._growth = 1
         # These new batches have parts that share objects.
         self._tangled: set[Island] = set()
 
@@ -110,14 +111,16 @@ class Batches:
 
         def objects() -> Iterator[Any]:
             before = 0
-            while queue and facts.weight < room << self._heaps and facts.weight - before < heavy << self._heaps:
+            while queue and facts.weight < room * self._growth and facts.weight - before < heavy * self._growth:
                 if walker.is_new(id(obj := queue.pop())):
                     before = facts.weight
                     yield obj
                     walker.finish_with(obj)
 
-        walker.batch(name, objects(), facts, may_enter=may_enter)
-        self._heaps += bool(facts.nodes)
+        steps = walker.batch(name, objects(), facts, may_enter=may_enter)
+        # Each part goes through a shared tuple or array of objects again, and one with a heap through all tokens. Few large ones cost less.
+        if facts.needs_group() or steps > _STEPS * max(facts.weight, FULL):
+            self._growth *= 4
         return facts
 
     def lenders(self, *batches: Island) -> set[str]:
