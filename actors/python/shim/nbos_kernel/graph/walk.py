@@ -496,7 +496,9 @@ class Walker:
             return True  # thousands of views may lead to one array
         if self._is_of_island(container):
             return False
-        if values is not None and self._may_enter and not is_base(container):
+        # An array that an outside object has led to is loaded before the heap.
+        is_early = is_base(container) or (isinstance(self._cutter, Cutter) and self._cutter.cuttings([id(container)]))
+        if values is not None and self._may_enter and not is_early:
             if self.scan is None:
                 raise NeedsScan
             for found in self.scan.enter_array(self._member, container, values):
@@ -552,8 +554,7 @@ class Walker:
             return False
         self.seen[memory] = member
         self.found.tokens.append(memory)
-        group = self._owner.get(memory)
-        if group is not None:
+        if (group := self._owner.get(memory)) is not None:
             self.met.append(group)
         return True
 
@@ -570,8 +571,7 @@ class Walker:
         self._copies.setdefault(key, []).append(self._member)
         if key in self.seen:
             self._join(self.seen[key])
-        group = self._owner.get(key)
-        if group is not None:
+        if (group := self._owner.get(key)) is not None:
             self.met.append(group)
 
     def _join(self, other: str) -> None:
