@@ -79,3 +79,11 @@ def test_a_plan_that_does_not_fit_changes_nothing(items, slots):
     before = sets.plan_of(members)
     assert not sets.lay_out(members, items, bytes(map(int, slots)) + bytes(sets.TAIL))
     assert sets.plan_of(members) == before and list(members) == [1, 2]
+
+
+def test_a_long_list_of_small_sets_moves_in_segments():
+    making = "import functools; rows = [[n] for n in range(9000)]; rows[0] = functools.partial(max, [{n, 8 * n + 1} for n in range(3000)])"
+    with moving() as session:
+        before = session.run(making, show := "print(rows[0].args[0][::500])")
+        session.crash()
+        assert (session.run(show), session.notices) == (before, [])

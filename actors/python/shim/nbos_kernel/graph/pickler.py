@@ -145,7 +145,7 @@ class StatePickler(cloudpickle_package.Pickler):
         if cls is Call:
             return obj.function, obj.arguments
         if cls is Orders:
-            return list, (orders.of_pickled(self, self._is_copied_set),)
+            return list, (orders.of_pickled(self, self._is_copied_set, self.sink.check),)
         if cls is Heap:  # it follows its call
             obj.mark_written()
             return tuple, ()

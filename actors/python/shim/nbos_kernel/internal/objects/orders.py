@@ -31,12 +31,12 @@ _HOLDERS = frozenset({list, tuple, dict, set, frozenset, deque, defaultdict, Ord
 _misfits: dict[int, Order] | None = None
 
 
-def of_pickled(pickler: Any, is_copied: Callable[[Any], bool]) -> list[Order]:
+def of_pickled(pickler: Any, is_copied: Callable[[Any], bool], check: Callable[[], None] = lambda: None) -> list[Order]:
     """The orders of the sets that a pickler has written so far."""
     written, found = pickler.memo.copy().values() if sets.IS_KNOWN else (), list[Order]()
     classes = list(map(type, map(operator.itemgetter(1), written)))
     for _, it in sorted(itertools.compress(written, map(issubclass, classes, itertools.repeat((set, frozenset))))):
-        pickler.sink.check()
+        check()
         if len(items := _items(it)) > 1 and is_copied(it):
             found.append((it, items, sets.plan_of(it)))
     return found
