@@ -60,7 +60,8 @@ def parts(session: Session, group: Group, named: list[Any], *, has_slow_hooks: b
 
 def _own_references(group: Group) -> list[Any]:
     entries = (it for island in group.islands for it in island.entries.values())
-    return [it for it in (*entries, *group.facts.mortals) if type(it) is OwnRef]
+    of_parts = (it for part in group.routes.parts.values() for it in part.mortals) if group.routes else ()
+    return [it for it in (*entries, *group.facts.mortals, *of_parts) if type(it) is OwnRef]
 
 
 def _is_constant(it: Any) -> bool:
