@@ -149,4 +149,5 @@ def _is_the_kernels(task: asyncio.Task[Any]) -> bool:
     if task.done():
         return True
     code = getattr(task.get_coro(), "cr_code", None)
-    return code is not None and any(f"/{part}/" in code.co_filename for part in _KERNEL_PARTS)
+    # A generator that is left early would swallow an interrupt at its end.
+    return code is not None and bool([part for part in _KERNEL_PARTS if f"/{part}/" in code.co_filename])
