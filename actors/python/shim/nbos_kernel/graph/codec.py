@@ -125,7 +125,7 @@ class Codec:
             if type(pickler) is StatePickler:
                 pickler.persistent_id = scanner.if_met(heap.reference)
         pickler.cuttings, pickler.heap, pickler.whole_families = cuttings, heap, families or {}
-        pickler.entries, pickler.made = ({}, {}) if context is None else (context.entries, dict(context.made))
+        pickler.entries, pickler.made = ({}, {}) if context is None else (context.entries, context.made or {})
         pickler.name, pickler.classes, pickler.skeletons = name, set(of), skeletons
         pickler.dump(Call(orders.restore, obj, Orders()) if facts.has_sets and not rebuild.Context.has_older_nodes else obj)
         if families is None and any(len(it) > 1 for it in pickler.families.values()):
