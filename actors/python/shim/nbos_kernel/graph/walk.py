@@ -194,7 +194,7 @@ class Walker:
         return key not in self.seen or key in self._ahead
 
     def finish_with(self, obj: Any) -> None:
-        """It is not new any more, whatever the walk has made of it."""
+        """The object is not new any more, whatever the walk has made of it."""
         self.meet(obj)
         self._ahead.discard(id(obj))
 
@@ -533,7 +533,7 @@ class Walker:
             self._ahead.add(id(obj))
 
     def weighs(self, size: int) -> None:
-        """It has memory of so many bytes. Larger memory has chunks of its own, and costs the pickle nothing."""
+        """The object has memory of so many bytes. Larger memory has chunks of its own, and costs the pickle nothing."""
         if size < BUFFER_MIN:
             self.found.weight += size // _HEAVY
 

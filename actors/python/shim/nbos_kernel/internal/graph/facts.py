@@ -17,7 +17,7 @@ class OwnRef(weakref.ref[Any]):
 
 
 class Facts:
-    """What was found below one variable or class."""
+    """A walk has found these facts below one variable or class."""
 
     def __init__(self) -> None:
         self.tokens: list[int] = []

@@ -18,7 +18,7 @@ _FEW = 16
 
 
 class Sealer:
-    """It serves one look, and holds objects of the notebook until `let_go`."""
+    """A sealer serves one look, and holds objects of the notebook until `let_go`."""
 
     def __init__(self, session: Session, *, is_idle: bool) -> None:
         self._session, self._is_idle = session, is_idle

@@ -60,7 +60,7 @@ class Island:
 @stored("rebuild.island")
 def load(inline: bytes, buffers: list[Any], imports: tuple[Any, ...] = (), _libraries: Any = None) -> Any:
     """The libraries stand in the group's pickle for ``postponed``, which searches it."""
-    # That pickle gives read-only views of the received memory, which arrays must own.
+    # The group's pickle gives read-only views of the received memory, which arrays must own.
     views = [memoryview(it) for it in buffers]
     owned = [it.obj if memoryview(it.obj).nbytes == it.nbytes else bytearray(it) for it in views]
     return rebuild.Context.load(Body(inline, owned), imports)
