@@ -3,6 +3,7 @@
 import pandas
 import pytest
 from beside import CRASH, MOVE, check_beside_plain
+from moving import moving
 from test_reading import session  # noqa: F401
 
 # ruff: noqa: F811 - the fixture is imported
@@ -47,3 +48,15 @@ def test_the_cached_groups_of_a_frame_are_made_again(session):
     session.reads("print(len(by.groups))", most=150_000)
     session.reads("df['v'] = True", most=150_000)
     assert session.after_a_crash("by.groups[7].tolist(), len(by.v.sum())") == "([7], 3000)"
+
+
+def test_a_selection_does_not_join_its_frame():
+    with moving() as session:
+        session.run("import numpy as np, pandas as pd; df = pd.DataFrame(np.eye(300))")
+        assert [it["names"] for it in session.attempt("some = df[df[0] > 0]").delta["groups"] if it["names"]] == [["some"]]
+
+
+def test_parts_of_a_frame_see_its_writes_as_in_a_plain_kernel():
+    making = "a = frames(); columns, heads, shallow = zip(*[(it.a, it[:2], it.copy(deep=False)) for it in a])"
+    shown = "print([it.squeeze().tolist() for it in (*a, *columns, *heads, *shallow)])"
+    check_beside_plain([COLUMNS, making, CRASH, "for it in a: it.iloc[0, 0] = it.iloc[2, 0]", CRASH, shown])

@@ -41,21 +41,26 @@ class NDFrame(Kind):
 
     def walk(self, walker: Walker, frame: Any) -> None:
         """Under copy-on-write a shared buffer behaves as a copy: only objects inside cells are shared."""
-        manager = getattr(frame, "_mgr", None)
-        if manager is None or not copy_on_write():
+        manager: Any = getattr(frame, "_mgr", None)
+        if not hasattr(manager, "blocks"):
             walker.push(*gc.get_referents(frame))
             return
-        for block in getattr(manager, "arrays", ()):
+        own = [value for name, value in frame.__dict__.items() if name not in _MADE_AGAIN]
+        walker.push(*manager.axes, *own)  # the names of the axes can be changed
+        if not copy_on_write():
+            walker.meet(manager)
+            walker.meet(frame.__dict__)
+            walker.push(*[it.values for it in manager.blocks])
+            return
+        for block in [it.values for it in manager.blocks]:
             if not isinstance(block, numpy.ndarray) and _is_known(block):
                 walker.meet(block)  # what is written through `frame["x"].array` is in all frames that have it
             _walk_values(walker, block)
-        for block in getattr(manager, "blocks", ()):
+        for block in manager.blocks:
             if block.refs not in walker.made:  # the question goes through all frames that share the block
                 walker.made[block.refs] = block.refs.has_reference()
             if walker.made[block.refs]:  # pandas writes in another way then, and keeps the frame's index
                 walker.meet(block.refs)
-        own = [value for name, value in frame.__dict__.items() if name not in ("_mgr", "_attrs", "_flags")]
-        walker.push(*manager.axes, frame.attrs, *own)  # the names of the axes can be changed
 
     def reduce(self, pickler: StatePickler, frame: Any) -> Any:
         reduced = pickler.ordinary(frame)
