@@ -59,6 +59,7 @@ COLLECTIONS = {
     ),
     "800 arrays of 50 kB": ("patches = [np.random.rand(80, 80) for _ in range(800)]", ("del patches[300]",)),
 }
+FIGURES = ("df[0].plot()", "df.hist()", "df[0].plot.bar()")
 PARTICLES = """
 class Particle:
     def __init__(self, x):
@@ -223,6 +224,23 @@ class Bench:
             self.row("Results", f"{name}: the first capture, from the cell's end to its reply", f"{1000 * capture:.0f} ms", "", "")
             self.looks(kernels, cells, 100)
 
+    def figures(self) -> None:
+        plain, nbos = self.both("import pickle, time, numpy as np, pandas as pd; df = pd.DataFrame(np.random.rand(400, 16)); df.plot()")
+        for code in FIGURES:
+            # The figure is drawn before the clock starts.
+            making, waits, pickles = f"import matplotlib.pyplot as plt; axes = {code}; plt.show(); print(time.time())", [], []
+            for _ in range(5):
+                self.nbos.rest()
+                plain.run(making)
+                pickles.append(own_time(plain, "pickle.dumps(axes)"))
+                waits.append(wait_for_reply(nbos, making))
+            wait = statistics.median(waits)
+            self.target(
+                f"`{code}`: {1000 * wait:.0f} ms from the cell's end to its reply, to pickle", wait / statistics.median(pickles), 1.2
+            )
+        plain.delete()
+        nbos.delete()
+
     def looks(self, kernels: list[Kernel], cells: tuple[str, ...], most: float) -> None:
         for code in cells:
             self.nbos.rest()
@@ -328,6 +346,7 @@ PARTS: dict[str, tuple[str, Callable[[Bench], None]]] = {
     "arrays": ("4 GiB of arrays", Bench.arrays),
     "records": ("A million records in three lists", Bench.records),
     "collections": ("Many objects of libraries", Bench.collections),
+    "figures": ("Figures", Bench.figures),
     "loops": ("The user's own code", Bench.loops),
     "background": ("The user's own code beside work of nbos", Bench.background),
     "starts": ("Kernel starts", Bench.starts),

@@ -2,6 +2,8 @@
 
 import pytest
 from beside import CRASH, MOVE, check_beside_plain
+from moving import moving
+from test_segments import sent
 
 CAUGHT = "def caught(call, *arguments):\n  try: call(*arguments)\n  except Exception as error: return error"
 # Each has a cell that makes `x`, and an expression to compare.
@@ -37,3 +39,20 @@ def test_errors_of_one_loop_keep_their_own_places():
 
 def test_the_error_of_a_property_names_it():
     check_beside_plain([CAUGHT, "class Point:\n  @property\n  def x(s): pass", CRASH, "caught(setattr, Point(), 'x', 1)"])
+
+
+@pytest.mark.parametrize("mistake", ["data.size", "raise Odd(data)"])
+def test_an_error_that_holds_a_large_variable_does_not_send_it_again(mistake):
+    with moving() as session:
+        session.run("import sys, types", "class Odd(Exception): __str__ = lambda _: 'odd'")
+        making = "data = types.SimpleNamespace(parts=[iter([n]) for n in range(500)], rows=[[n, str(n)] for n in range(20_000)])"
+        whole = sent(session.attempt(making))
+        session.run("len(data.rows)")
+        assert sent(session.attempt(mistake)) < whole / 5
+        session.run("data.rows[5].append(1)")
+        session.crash()
+        held = "getattr(sys.last_value, 'obj', sys.last_value.args[0])"
+        assert session.run(f"{held} is data") == "True"
+        session.run("del data")
+        session.move()
+        assert session.run(f"{held}.rows[5]") == "[5, '5', 1]"

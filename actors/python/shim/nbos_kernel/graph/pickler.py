@@ -8,10 +8,8 @@ that aliases survive. Two further pickles may follow. After a ``u32le`` 1, one w
 
 from __future__ import annotations
 
-import contextlib
 import copyreg
 import functools
-import inspect
 import operator
 import pickle
 import sys
@@ -27,9 +25,9 @@ import nbos_kernel.extras  # noqa: F401 - its files say what is known of their k
 from nbos_kernel.compat import c_types, cloudpickle
 from nbos_kernel.graph.walk import Facts, Walker
 from nbos_kernel.internal.graph import overwrites
-from nbos_kernel.internal.kinds import additions, c_libraries, dictionaries, hook_calls, interned, queues, unhooked  # noqa: F401 - the same
+from nbos_kernel.internal.kinds import additions, c_libraries, dictionaries, interned, protocol, queues, unhooked  # noqa: F401 - the same
 from nbos_kernel.internal.kinds.identities import IDENTITIES, identity_of
-from nbos_kernel.internal.objects import exports, layouts, orders
+from nbos_kernel.internal.objects import exports, folding, layouts, orders
 from nbos_kernel.internal.objects.heap import Heap
 from nbos_kernel.internal.objects.loading import fill_queue
 from nbos_kernel.internal.objects.scanner import Refused
@@ -62,10 +60,7 @@ from nbos_kernel.wire.streams import Sink
 if TYPE_CHECKING:
     from nbos_kernel.graph.reach import Search
 
-_HEAP_TYPE = 1 << 9  # a class made by Python code
 _WHY_LENGTH = 200  # an exception's text goes into the log and on the cell's stderr
-# Classes whose `__new__` takes the arguments that pickle gives it.
-_PROVEN: set[type] = set()
 # Most objects of a pickle have one of these classes, and none of them travels by name.
 UNNAMED = frozenset({str, int, bool, bytes, type(None)})
 
@@ -127,6 +122,8 @@ class StatePickler(cloudpickle_package.Pickler):
         self._shapes: dict[type, instances.Shape] = {}
         # The entry of each class in the dispatch table, and whether `object` has the last word on its instances.
         self._reducers: dict[type, tuple[Any, bool]] = {}
+        # Further instances of these classes skip all rules but that for additions, unless they may travel by name.
+        self._usual, self._named = dict[type, bool](), set[int]()
         self._walked: frozenset[int] | None = None
         # The pickle may be loaded at any later time, when its old copy of a class must not overwrite the session's.
         self._finds_classes = False
@@ -135,6 +132,11 @@ class StatePickler(cloudpickle_package.Pickler):
         cls: Any = type(obj)
         if self.entries and id(obj) in self.entries:
             return self.entries[id(obj)]
+        if cls in self._usual and id(obj) not in self._named and sys.getrefcount(obj.__dict__) <= folding.ALONE:
+            try:
+                return additions.with_them(obj, obj.__reduce_ex__(5)) if self._usual[cls] else obj.__reduce_ex__(5)
+            except Exception:  # noqa: BLE001 - the long way makes a pin of it
+                del self._usual[cls]
         if cls in self._plain:
             return self._plain[cls](self, obj)
         shape = self._shapes.get(cls)
@@ -180,9 +182,13 @@ class StatePickler(cloudpickle_package.Pickler):
         if shape is not None:
             return self._instance(obj, shape)
         if not self._is_notebook_class(cls):
-            if _hides_its_hooks(obj) or (covers_attributes(cls) and instances.Shape(cls).raw):
+            if protocol.hides_its_hooks(obj) or (covers_attributes(cls) and instances.Shape(cls).raw):
                 return self._instance(obj, instances.Shape(cls))
-            return interned.with_entry(obj, self.whole(obj), self.made) if weakref.getweakrefcount(obj) else self.whole(obj)
+            is_first, reduced = cls not in self._reducers, self.whole(obj)
+            if is_first and self._reducers.get(cls) == (None, True) and protocol.are_all_alike(cls):
+                self._usual[cls] = additions.can_be_lost(cls)
+                self._named.update(self._singletons.of_class(cls), self._singletons.of_any_class())
+            return interned.with_entry(obj, reduced, self.of_libraries) if weakref.getweakrefcount(obj) else reduced
         if pickle_hooks.of(cls) is not None and pickle_hooks.applies(obj):
             return self.whole(obj)
         if suspended.is_run_by_generator(cls):
@@ -274,9 +280,9 @@ class StatePickler(cloudpickle_package.Pickler):
             by_type, is_usual = self._reducers[cls]
         else:
             by_type = self.dispatch_table.get(cls)
-            if getattr(by_type, "__globals__", None) is self.namespace and cls.__flags__ & _HEAP_TYPE:
+            if getattr(by_type, "__globals__", None) is self.namespace and cls.__flags__ & protocol.HEAP_TYPE:
                 by_type = None  # what the notebook registered with copyreg would run on other hosts
-            is_usual = by_type is None and _is_usual(cls)
+            is_usual = by_type is None and protocol.is_usual(cls)
             self._reducers[cls] = by_type, is_usual
         shared = instances.shares_attributes(obj)
         if is_usual and not shared:
@@ -285,7 +291,7 @@ class StatePickler(cloudpickle_package.Pickler):
             return of_class
         if shared and dictionaries.can_be_set(cls):
             self.lenders[id(obj)] = obj
-        reduced = by_type(obj) if by_type is not None else _reduce_value(obj)
+        reduced = by_type(obj) if by_type is not None else protocol.reduce_value(obj)
         if isinstance(reduced, str):
             if cloudpickle.lookup_module_and_qualname(obj, name=reduced) is None:
                 if self.namespace.get("__name__") == instances.all_attributes(obj).get("__module__") and layouts.is_only_attributes(cls):
@@ -295,12 +301,12 @@ class StatePickler(cloudpickle_package.Pickler):
         elif not isinstance(reduced, tuple) or not 2 <= len(reduced) <= 6:
             raise pickle.PicklingError("its __reduce__ does not give a tuple")
         elif reduced[0] is copyreg.__newobj__:  # type: ignore[attr-defined]
-            if is_a(obj, tuple) and not isinstance(cls.__new__, _BUILTIN_NEW):
+            if is_a(obj, tuple) and not isinstance(cls.__new__, protocol.BUILTIN_NEW):
                 # A constructor may read meaning into the content that it does not have any more: mock's calls do.
-                _PROVEN.add(cls)
+                protocol.PROVEN.add(cls)
                 reduced = (instances.instance, (cls, tuple, tuple.__getitem__(obj, slice(None))), *reduced[2:])
-            reduced = _constructed(cls, reduced)
-            if reduced[0] is copyreg.__newobj__ and _answers_for_its_class(cls):  # type: ignore[attr-defined]
+            reduced = protocol.constructed(cls, reduced)
+            if reduced[0] is copyreg.__newobj__ and protocol.answers_for_its_class(cls):  # type: ignore[attr-defined]
                 # The C pickler asks the object for its class before it writes this call.
                 reduced = (instances.instance, (cls, *reduced[1]), *reduced[2:])
             if shared and len(reduced) <= 5 and not defines(cls, "__setstate__"):
@@ -397,96 +403,6 @@ def _take(sink: Any, buffer: pickle.PickleBuffer) -> bool:
         return bool(sink.take(buffer))
     sink.buffers.append(view)
     return False
-
-
-def _is_usual(cls: Any) -> bool:
-    """Whether the reduce value of `object` is right as it is, as for the thousands of parts of a figure or a model."""
-    has_own_way = any(name in vars(base) for base in cls.__mro__[:-1] for name in ("__reduce__", "__reduce_ex__", "__getattr__"))
-    return not (has_own_way or _answers_for_its_class(cls) or hook_calls.has_foreign_hooks(cls)) and isinstance(cls.__new__, _BUILTIN_NEW)
-
-
-def _reduce_value(obj: Any) -> Any:
-    """Python would ask an object's ``__getattr__`` for its empty slots, which may fill them. Python 3.10 would also ask it for
-    ``__getstate__``, and a proxy answers with the state of its target."""
-    cls: Any = type(obj)
-    if _makes_up_attributes(cls) and _is_readable(cls) and ((slots := instances.slots_of(obj)) or sys.version_info < (3, 11)):
-        arguments = (cls, tuple(obj)) if is_a(obj, tuple) else (cls,)
-        items, pairs = iter(obj) if is_a(obj, list) else None, iter(obj.items()) if is_a(obj, dict) else None
-        state = instances.attributes_of(obj) or None
-        filled = {name: it for name, it in instances.all_attributes(obj).items() if name in slots}
-        return copyreg.__newobj__, arguments, (state, filled) if filled else state, items, pairs  # type: ignore[attr-defined]
-    return hook_calls.reduce_value(obj)
-
-
-def _hides_its_hooks(obj: Any) -> bool:
-    """Whether a plain object's ``__getattribute__`` denies even the hook of `object`, as in an archive of numpy."""
-    cls: Any = type(obj)
-    if not _answers_for_its_class(cls) or not _is_readable(cls) or instances.slots_of(obj):
-        return False
-    with contextlib.suppress(Exception):
-        return not callable(obj.__reduce_ex__)
-    return True
-
-
-@functools.lru_cache(maxsize=4096)
-def _is_readable(cls: Any) -> bool:
-    """Whether its instances are only attributes and items, and it has no hooks."""
-    own = [base for base in cls.__mro__ if base not in (object, tuple, list, dict)]
-    is_plain = layouts.is_only_attributes(cls) or (issubclass(cls, (tuple, list, dict)) and all(it.__flags__ & _HEAP_TYPE for it in own))
-    return is_plain and not any(name.startswith(("__reduce", "__getstate", "__getnewargs")) for base in own for name in vars(base))
-
-
-def _constructed(cls: Any, reduced: tuple[Any, ...]) -> Any:
-    """A reduce value that calls ``cls.__new__``, made so that no code of the notebook runs and nothing
-    raises where it is loaded."""
-    if cls not in _PROVEN:
-        if not isinstance(cls.__new__, _BUILTIN_NEW) and not is_notebook_class(cls):
-            try:
-                _takes(cls.__new__, reduced[1])
-                _PROVEN.add(cls)
-            except TypeError:
-                # A class that derives from a text or a number inherits the arguments of that base.
-                base = getattr(getattr(cls, "__getnewargs__", None), "__objclass__", object)
-                if base is object and (len(reduced[1]) > 1 or not layouts.is_only_attributes(cls)):
-                    raise
-                reduced = (instances.instance, (cls, base, *reduced[1][1:]), *reduced[2:])
-        else:
-            _PROVEN.add(cls)
-    if reduced[0] is not instances.instance and len(reduced[1]) == 1 and _may_choose_a_class(cls) and not rebuild.Context.has_older_nodes:
-        reduced = (rebuild.exactly, *reduced[1:])
-    if defines(cls, "__getattr__") and len(reduced) > 2 and reduced[2] is not None and not defines(cls, "__setstate__"):
-        # The unpickler would ask the still empty object for __setstate__; a proxy recurses for ever.
-        return (*reduced[:3], *reduced[3:5], *(None,) * (5 - len(reduced)), rebuild.set_state)
-    return reduced
-
-
-@functools.lru_cache(maxsize=4096)
-def _may_choose_a_class(cls: Any) -> bool:
-    return not isinstance(cls.__new__, _BUILTIN_NEW) and layouts.is_only_attributes(cls) and not _answers_for_its_class(cls)
-
-
-@functools.lru_cache(maxsize=4096)
-def _makes_up_attributes(cls: type) -> bool:
-    return defines(cls, "__getattr__")
-
-
-@functools.lru_cache(maxsize=4096)
-def _answers_for_its_class(cls: type) -> bool:
-    """Whether code of the class runs when an instance is asked for ``__class__``."""
-    return any(not {"__class__", "__getattribute__"}.isdisjoint(vars(base)) for base in cls.__mro__ if base.__flags__ & _HEAP_TYPE)
-
-
-def _takes(maker: Any, arguments: tuple[Any, ...]) -> None:
-    """Raises TypeError where the call would for want of arguments. It is not tried: it might register the instance that it
-    makes, and the end of that bare instance would run the class's ``__del__``."""
-    try:
-        signature = inspect.signature(maker)
-    except ValueError:
-        return  # compiled code that does not tell
-    signature.bind(*arguments)
-
-
-_BUILTIN_NEW = type(object.__new__)
 
 
 class _OfVariable(Kind):

@@ -44,15 +44,8 @@ _HEAVY = 4096
 _NOTHING, _PARTS, _INSTANCE, _DESCRIBED = Sharing.NOTHING, Sharing.PARTS, Sort.INSTANCE, Sort.DESCRIBED
 # Most objects are in one of these: told apart here, and not by a kind, because that is faster.
 _LIST, _DICT, _TUPLE = "list", "dict", "tuple"
-_CONTAINERS: dict[type, str] = {
-    list: _LIST,
-    set: _LIST,
-    collections.deque: _LIST,
-    dict: _DICT,
-    collections.OrderedDict: _DICT,
-    tuple: _TUPLE,
-    frozenset: _TUPLE,
-}
+_CONTAINERS: dict[type, str] = {list: _LIST, set: _LIST, collections.deque: _LIST, tuple: _TUPLE, frozenset: _TUPLE}
+_CONTAINERS |= {dict: _DICT, collections.OrderedDict: _DICT}
 
 
 class NeedsScan(Exception):
@@ -237,10 +230,12 @@ class Walker:
     def place(self, member: str, value: Any) -> Facts:
         """As a variable whose value is made anew each time: its own identity means nothing."""
         facts = self._start(member)
-        if member.startswith(MODULE_PREFIX) and type(value) is tuple:
+        # An `AttributeError` holds the object that lacks the attribute, which may be a large variable.
+        is_error = type(value) is tuple and len(value) == 1 and issubclass(type(value[0]), BaseException)
+        if is_error or (member.startswith(MODULE_PREFIX) and type(value) is tuple):
             # Its own tuples must not become nodes, whose numbers last.
             self._stack = []
-            self.elements(contents_of(value))
+            self.elements([*value] if is_error else contents_of(value))
             self._walk_and_scan(self._stack)
         else:
             self._walk([value])
@@ -521,6 +516,10 @@ class Walker:
         if values is not None and any(segment.ids for segment in cutting.cut.segments):
             self.share(id(container) + 1)  # frames that have the array as a copy still share the objects in it
         return True
+
+    def named(self, cls: type) -> list[int]:
+        """The addresses of the containers, and of the instances of this class, that may travel by name."""
+        return [*self._by_name, *self._singletons.of_any_class(), *self._singletons.of_class(cls)]
 
     def meet(self, obj: Any) -> bool:
         """It shares this mutable object; False when another visit has been there."""

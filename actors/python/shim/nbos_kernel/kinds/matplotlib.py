@@ -17,7 +17,9 @@ import matplotlib
 
 from nbos_kernel.compat import tables
 from nbos_kernel.internal.kinds.attributes import Recent
-from nbos_kernel.internal.objects.layouts import SignedByAttributes
+from nbos_kernel.internal.kinds.shortcut import Shortcut
+from nbos_kernel.internal.objects.layouts import SignedByAttributes, is_only_attributes
+from nbos_kernel.kinds.instances import slots_of_class
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.digests import attributes, hash_of
 from nbos_kernel.objects.kind import Call, Child, Found, Kind, Sharing, Type, full_name, known
@@ -53,13 +55,23 @@ class Part(SignedByAttributes):
     forms_islands = True
 
     def walk(self, walker: Walker, part: Any) -> None:
-        constants = _constants(weakref.ref(walker))
+        cls: Any = type(part)
+        # The facts of each member need the classes of their own parts.
+        if (key := (Shortcut, id(walker.found))) not in walker.made:
+            walker.made[key] = Shortcut(_constants(weakref.ref(walker)), set(walker.named(cls))), walker.found
+        shortcut = walker.made[key][0]
+        if cls not in shortcut.classes and type(self).walk is Part.walk and _is_plain(cls):
+            shortcut.classes[cls] = self._below
+            shortcut.stops.update(walker.named(cls))
         walker.meet(vars(part))
-        walker.push(*[it for it in self.children(part) if type(it) not in ATOMS and id(it) not in constants])
+        shortcut.walk(walker, self.children(part))
 
     def children(self, part: Any) -> Iterable[Any]:
         own = vars(part)
-        return *own.values(), *[it for it in gc.get_referents(part) if it is not own and it is not type(part)]
+        return *self._below(own), *[it for it in gc.get_referents(part) if it is not own and it is not type(part)]
+
+    def _below(self, own: dict[str, Any]) -> Iterable[Any]:
+        return tuple(own.values())
 
     def are_attributes_enough(self, cls: Any) -> bool:
         return known(cls).reduce is None and str(cls.__module__).startswith("matplotlib.")
@@ -227,6 +239,8 @@ class Callbacks(Kind):
 
     def children(self, callbacks: Any) -> Iterable[Any]:
         """Each artist has a registry, whose tables are made anew by a load."""
+        if not callbacks.callbacks:
+            return (callbacks.exception_handler,)
         return callbacks.exception_handler, *[func for it in callbacks.callbacks.values() for _, func in _alive(it)]
 
     def state(self, callbacks: Any, digest: Any) -> Any:
@@ -240,7 +254,7 @@ class Callbacks(Kind):
             reduced = pickler.ordinary(callbacks)
         finally:
             callbacks._cid_gen = own
-        if len(reduced) < 3 or not isinstance(reduced[2], dict) or "callbacks" not in reduced[2]:
+        if not callbacks.callbacks or len(reduced) < 3 or not isinstance(reduced[2], dict) or "callbacks" not in reduced[2]:
             return reduced
         kept = {
             signal: {number: func for number, func in _alive(connected) if number in callbacks._pickled_cids or _stays_valid(func)}
@@ -255,15 +269,25 @@ class Transform(Part):
     unsigned = "_parents"
 
     def children(self, transform: Any) -> Iterable[Any]:
+        """Since Python 3.13 the garbage collector shows the attributes too."""
+        return [it for it in super().children(transform) if it is not vars(transform).get("_parents")]
+
+    def _below(self, own: dict[str, Any]) -> Iterable[Any]:
         """The weak references to its parents are made anew by a load."""
-        parents = vars(transform).get("_parents", {})
-        return [it for it in super().children(transform) if it is not parents] + [it() for it in list(parents.values())]
+        own = own.copy()
+        return [*map(weakref.ref.__call__, own.pop("_parents", {}).values()), *own.values()]
 
     def digest(self, transform: Any) -> Found:
         """Matrices are kept once they are asked for, in all but those that are nothing else."""
         own = type(transform).__name__ in ("Affine2D", "Bbox", "LockableBbox")
         skipped = _OF_TRANSFORMS if own else _OF_TRANSFORMS | {"_mtx", "_matrix", "_points", "_affine"}
         return full_name(type(transform)), attributes(transform, skipped)
+
+
+@functools.lru_cache(maxsize=1024)
+def _is_plain(cls: Any) -> bool:
+    """Whether the dictionary is all that a part has."""
+    return str(cls.__module__).startswith("matplotlib.") and is_only_attributes(cls) and not slots_of_class(cls)
 
 
 @functools.lru_cache(maxsize=1)

@@ -36,6 +36,8 @@ if TYPE_CHECKING:
 
 # A view of which nothing else is left travels without the rest of its root, if that saves this much.
 _WORTH_CUTTING = 1 << 16
+# A copy of so many bytes is pickled faster than a buffer over them.
+_FEW_BYTES = 512
 
 
 class Array(Kind):
@@ -44,7 +46,8 @@ class Array(Kind):
     def walk(self, walker: Walker, array: Any) -> None:
         """Arrays that lie in the same memory travel together."""
         root, lender = arrays.root_of(array)
-        walker.found.arrays[id(root)] += 1
+        counts = walker.found.arrays
+        counts[id(root)] = counts.get(id(root), 0) + 1  # `+=` would call Python code for each new key
         if root is not array:
             walker.ahead(root)
             if type(root) is not numpy.ndarray and getattr(root, "__dict__", None):
@@ -67,7 +70,8 @@ class Array(Kind):
 
     def reduce(self, pickler: StatePickler, array: Any) -> Any:
         if type(array) is numpy.ndarray and array.base is None and array.dtype.kind in "biufc" and array.flags.carray and array.size:
-            return arrays.own, (pickle.PickleBuffer(array.reshape(-1).view("u1")), None, array.dtype, array.shape, "C", True)
+            content = array.tobytes() if array.nbytes < _FEW_BYTES else pickle.PickleBuffer(array.reshape(-1).view("u1"))
+            return arrays.own, (content, None, array.dtype, array.shape, "C", True)
         known = pickler.singleton(array) if type(array) is not numpy.ndarray else None
         if known is not None:  # numpy.ma.masked
             return known

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import functools
 import operator
+import pickle
+import re
 import sys
-from collections.abc import Callable, Collection, Container
+from collections.abc import Callable, Collection
 from itertools import compress, repeat
 from types import BuiltinMethodType, CodeType, MethodType, ModuleType
 from typing import Any
@@ -27,6 +29,8 @@ _MOST_PARTS = 16
 # More addresses take longer to sort for the scanner than a small pickle takes to ask for them.
 _MOST_SORTED = 300
 _SIZED = frozenset({str, bytes, tuple, frozenset})
+# A short text stands between these two opcodes, after its length.
+_NAME = re.compile(pickle.SHORT_BINUNICODE + rb"(?=.([\w.]+)%b)" % pickle.MEMOIZE, re.DOTALL)
 
 
 class NoIsland(BaseException):
@@ -36,21 +40,19 @@ class NoIsland(BaseException):
 class Written:
     def __init__(self, pickler: StatePickler, imports: list[int]) -> None:
         self.payload, self.imports = Payload(pickler.sink.parts, pickler.sink.buffers), imports
-        self._objects = list(map(operator.itemgetter(1), pickler.memo.copy().values()))
-        self._classes: list[Any] = list(map(type, self._objects))
+        self._memo = pickler.memo
 
     def objects(self, but: frozenset[int]) -> dict[int, Any]:
         """By identity, those of which two copies would differ from one, in behaviour or in size."""
-        found, sized = self._of(set(filter(_can_change, set(self._classes)))), self._of(_SIZED)
+        objects = list(map(operator.itemgetter(1), self._memo.copy().values()))
+        classes: list[Any] = list(map(type, objects))
+        found, sized = (list(compress(objects, map(it.__contains__, classes))) for it in (set(filter(_can_change, set(classes))), _SIZED))
         found += compress(sized, map(operator.ge, map(len, sized), repeat(BUFFER_MIN)))
         return {key: it for key, it in zip(map(id, found), found) if key not in but}
 
     def libraries(self) -> list[str]:
-        texts = set(self._of({str}))
+        texts = {it.decode() for part in self.payload.stream for it in set(_NAME.findall(part))}
         return sorted(map(sys.intern, (sys.modules.keys() & texts) | ({MARK} & texts)))
-
-    def _of(self, classes: Container[type]) -> list[Any]:
-        return list(compress(self._objects, map(classes.__contains__, self._classes)))
 
 
 @as_errors

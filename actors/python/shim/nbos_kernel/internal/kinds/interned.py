@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import sys
 import weakref
-from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
@@ -21,13 +20,11 @@ from nbos_kernel.stored import stored
 
 
 def with_entry(obj: Any, reduced: Any, made: dict[Any, Any]) -> Any:
-    """Extends the reduce value of an object that has weak references. `made` keeps the tables for one pickle."""
+    """Extends the reduce value of an object that has weak references. `made` keeps the tables for one capture."""
     keys = [it.key for it in weakref.getweakrefs(obj) if type(it) is weakref.KeyedRef and _is_name(it.key)]
     if not keys or type(reduced) is not tuple or reduced[0] is rebuild.pinned or not library_of(obj) or rebuild.Context.has_older_nodes:
         return reduced
-    if (_tables, home := type(obj).__module__) not in made:
-        made[_tables, home] = list(_tables(home))
-    entries = [(path, key) for path, table in made[_tables, home] for key in keys if table.get(key) is obj]
+    entries = [(path, key) for path, table in _tables(type(obj).__module__, made) for key in keys if table.get(key) is obj]
     make, arguments, state, items, pairs, fill = (*reduced, None, None, None, None)[:6]
     return (make, arguments, (fill, state, entries), items, pairs, enter) if entries else reduced
 
@@ -37,14 +34,16 @@ def _is_name(key: Any) -> bool:
     return type(key) is str or (type(key) is tuple and str in map(type, key) and ATOMS.issuperset(map(type, key)))
 
 
-def _tables(module: str) -> Iterator[tuple[holders.Path, Any]]:
+def _tables(module: str, made: dict[Any, Any]) -> list[tuple[holders.Path, Any]]:
     """The weak tables of a module and of the packages above it, also those in their classes and objects."""
-    if "." in module:
-        yield from _tables(module.rpartition(".")[0])
-    for name, value in list(holders.attributes(sys.modules.get(module)).items()):
-        path = holders.below((module, ()), holders.ATTRIBUTE, name)
-        places = [(holders.below(path, holders.ATTRIBUTE, key), it) for key, it in list(holders.attributes(value).items())]
-        yield from (it for it in ((path, value), *places) if type(it[1]) is weakref.WeakValueDictionary)
+    if (_tables, module) not in made:
+        found = made[_tables, module] = _tables(module.rpartition(".")[0], made) if "." in module else []
+        for name, value in list(holders.attributes(sys.modules.get(module)).items()):
+            if weakref.WeakValueDictionary in map(type, (value, *holders.attributes(value).values())):
+                path = holders.below((module, ()), holders.ATTRIBUTE, name)
+                places = [(holders.below(path, holders.ATTRIBUTE, key), it) for key, it in list(holders.attributes(value).items())]
+                found += [it for it in ((path, value), *places) if type(it[1]) is weakref.WeakValueDictionary]
+    return list(made[_tables, module])
 
 
 @stored("rebuild.enter")
