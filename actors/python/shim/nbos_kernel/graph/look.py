@@ -33,7 +33,7 @@ from nbos_kernel.internal.graph.facts import merged
 from nbos_kernel.internal.graph.island_seals import Sealer
 from nbos_kernel.internal.graph.routes import Step
 from nbos_kernel.internal.graph.stale import passes
-from nbos_kernel.internal.kinds import crowds
+from nbos_kernel.internal.kinds import crowds, hook_calls
 from nbos_kernel.internal.objects import scanner
 from nbos_kernel.internal.objects.heap import Scan, keep_left_out
 from nbos_kernel.internal.objects.panics import as_errors
@@ -95,7 +95,7 @@ class Look:
         try:
             touched = self._unsettled(touched)
             if touched:
-                with neutral():
+                with neutral(), hook_calls.SILENCE.ready():
                     rest = self._verify(touched)
                     if rest:
                         self._scan_and_restructure(rest)

@@ -97,7 +97,7 @@ def applies(obj: Any) -> bool:
 
 def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
     attributes = instances.all_attributes(obj)
-    native = {name for name, value in attributes.items() if _is_native(name, value, hooks)}
+    native = {name for name, value in attributes.items() if (hooks.frees or type(value) not in ATOMS) and _is_native(name, value, hooks)}
     if native and not hooks.pickles:
         return pickler.pin(obj, OWNS_NATIVE)
     reduced = pickler.ordinary(obj)
@@ -108,9 +108,14 @@ def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
     make, arguments, state, items, pairs, fill = (*reduced, None, None, None, None)[:6]
     if not native and _names_its_function(type(obj), attributes, reduced[1]):
         return by_attributes(obj)
+    is_bare = not (native or reduced[1][1:]) and attributes and make in BARE
+    # Most hooks pass on the very attributes, which then need no search.
+    others = [name for name, it in attributes.items() if state.get(name, reduced) is not it] if type(state) is dict else attributes
+    if is_bare and not others:
+        return reduced
     given = {id(it): it for it in contents((arguments, state), 3)}
-    missing = {name: value for name, value in attributes.items() if not _is_given(name, attributes, state, given)}
-    if not (missing or native or reduced[1][1:]) and attributes and make in BARE:
+    missing = {name: attributes[name] for name in others if not _is_given(name, attributes, state, given)}
+    if is_bare and not missing:
         return reduced
     computed = _computed(type(obj), make)
     left_out = {name: value for name, value in missing.items() if name not in computed and not is_derived(name)}
@@ -160,7 +165,9 @@ def _is_native(name: str, value: Any, hooks: Hooks) -> bool:
     """Whether the attribute is a pointer or, in an object with a ``__del__``, anything else that cannot leave this process."""
     if type(value) in ATOMS:
         return hooks.frees and type(value) is int and value >= _LOWEST_ADDRESS and _HANDLE.search(name) is not None
-    items = (value,) if type(value) not in _CONTAINERS else () if len(value) > _FEW else value.values() if type(value) is dict else value
+    if type(value) not in _CONTAINERS:
+        return is_pointer(value) or (hooks.frees and not hooks.pickles and _stays(value))
+    items = () if len(value) > _FEW else value.values() if type(value) is dict else value
     if hooks.frees and not hooks.pickles:
         return any(is_pointer(it) or _stays(it) for it in list(items) if type(it) not in ATOMS)
     return any(map(points, set(map(type, items)))) and any(map(is_pointer, list(items)))

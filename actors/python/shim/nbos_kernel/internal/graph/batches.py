@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import functools
 import pickle
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from types import CellType
 from typing import Any
@@ -17,6 +17,7 @@ from nbos_kernel.graph.walk import Walker
 from nbos_kernel.internal.graph.facts import Facts, merged
 from nbos_kernel.internal.graph.island_seals import Sealer
 from nbos_kernel.internal.graph.routes import Island, Routes, Step
+from nbos_kernel.internal.kinds import crowds
 from nbos_kernel.objects.segments import Store
 
 # These count as `Facts.weight` does. The first objects of a variable stay in the mainland, with all that the others share.
@@ -33,6 +34,8 @@ _BORROWERS = 3
 _STEPS = 32
 # The pickler writes the first two without asking, and a cell is filled by its function.
 _NO_ENTRIES = frozenset({bytearray, pickle.PickleBuffer, CellType})
+# The scanner may be able to take the entries, so their classes get trials after so many.
+_BETWEEN_TRIALS = 4096
 _PART = "@batch:"
 
 
@@ -45,6 +48,7 @@ class Batches:
         self._met: dict[str, Group] = {}
         # Each entry stands with the members that hold it, and with whether a heap may begin below it.
         self._entries: dict[int, tuple[Any, list[str], bool]] = {}
+        self._by_class = defaultdict[type, list[Any]](list)
         self._kept: list[Island] = []
         self._order: list[int] = []
         self.parts: dict[str, Facts] = {}
@@ -72,7 +76,12 @@ class Batches:
                 return False
             is_due = is_due or (is_slow and member in routes.parts and id(self._walker.namespace[member]) in routes.of_members)
         if is_due:
-            self._entries.setdefault(key, (obj, [], may_enter))[1].append(member)
+            if key not in self._entries:
+                self._entries[key] = obj, [], may_enter
+                self._by_class[type(obj)].append(obj)
+                if len(self._entries) % _BETWEEN_TRIALS == 0:
+                    crowds.find(self._by_class)
+            self._entries[key][1].append(member)
         return is_due
 
     def steps(self) -> Iterator[Step]:

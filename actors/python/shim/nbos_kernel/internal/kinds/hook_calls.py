@@ -13,6 +13,7 @@ import operator
 import sys
 import threading
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from types import CodeType, FunctionType
 from typing import Any, NamedTuple
 
@@ -45,10 +46,10 @@ def reduce_value(obj: Any, protocol: int = 5) -> Any:
     if cls in QUICK:
         return QUICK[cls](obj)
     if (edits := _edits(cls)) is None or type(own := instances.attributes_of(obj)) is not dict:
-        return _quietly(obj, protocol)
+        return SILENCE.call(obj, protocol)
     before, answer = own.copy(), None
     try:
-        answer = _quietly(obj, protocol)
+        answer = SILENCE.call(obj, protocol)
     finally:
         if len(own) != len(before) or not all(map(operator.is_, own.values(), before.values())):
             given, answer = answer, _with_copy(answer, own, _LEVELS)
@@ -109,31 +110,54 @@ def _put_back(own: dict[str, Any], before: dict[str, Any], edits: _Edits, *, is_
         folding.fill(own, before | own)
 
 
-def _quietly(obj: Any, protocol: int) -> Any:
-    """Other threads keep their output."""
-    caller, make, had_handlers = [threading.get_ident()], logging.getLogRecordFactory(), bool(logging.root.handlers)
+class _Silence(threading.local):
+    """Drops the output of this thread while it calls a hook. The filters stay for a whole look, because they cost more than most hooks."""
 
-    def make_record(*arguments: Any, **keywords: Any) -> logging.LogRecord:
-        record = make(*arguments, **keywords)
-        if threading.get_ident() in caller:
-            record.levelno = logging.NOTSET - 1  # no handler takes it
-        return record
+    is_calling = has_filters = False
+    _undo: ExitStack | None = None
 
-    def write(usual: Any, text: str) -> Any:
-        return len(text) if threading.get_ident() in caller else usual(text)
+    @contextmanager
+    def ready(self) -> Iterator[None]:
+        outer = self._undo, self.has_filters
+        try:
+            with ExitStack() as self._undo:
+                yield
+        finally:
+            self._undo, self.has_filters = outer
 
-    streams = [(it, it.write) for it in (sys.stdout, sys.stderr) if type(it).__module__ == "ipykernel.iostream"]
-    try:
-        for it, usual in streams:
-            vars(it)["write"] = functools.partial(write, usual)
+    def call(self, obj: Any, protocol: int) -> Any:
+        if self._undo is None:
+            with self.ready():
+                return self.call(obj, protocol)
+        if not self.has_filters:
+            self._add_filters(self._undo)
+        had_handlers, was_calling = bool(logging.root.handlers), self.is_calling
+        try:
+            self.is_calling = True
+            return obj.__reduce_ex__(protocol)
+        finally:
+            self.is_calling = was_calling
+            if not had_handlers:
+                # `logging.warning` adds a handler, after which the notebook's own `basicConfig` would do nothing.
+                logging.root.handlers.clear()
+
+    def _add_filters(self, undo: ExitStack) -> None:
+        self.has_filters, make = True, logging.getLogRecordFactory()
+
+        def make_record(*arguments: Any, **keywords: Any) -> logging.LogRecord:
+            record = make(*arguments, **keywords)
+            if self.is_calling:
+                record.levelno = logging.NOTSET - 1  # no handler takes it
+            return record
+
+        def write(usual: Any, text: str) -> Any:
+            return len(text) if self.is_calling else usual(text)
+
+        for it in [it for it in (sys.stdout, sys.stderr) if type(it).__module__ == "ipykernel.iostream"]:
+            undo.callback(vars(it).__setitem__, "write", it.write)  # IPython leaves it there after each cell, too
+            vars(it)["write"] = functools.partial(write, it.write)
+        undo.callback(lambda: logging.setLogRecordFactory(make) if logging.getLogRecordFactory() is make_record else None)
         logging.setLogRecordFactory(make_record)
-        return obj.__reduce_ex__(protocol)
-    finally:
-        caller.clear()
-        if logging.getLogRecordFactory() is make_record:
-            logging.setLogRecordFactory(make)
-        for it, usual in streams:
-            vars(it)["write"] = usual  # IPython leaves it there after each cell, too
-        if not had_handlers:
-            # `logging.warning` adds a handler, after which the notebook's own `basicConfig` would do nothing.
-            logging.root.handlers.clear()
+
+
+SILENCE = _Silence()
