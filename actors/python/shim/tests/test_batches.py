@@ -224,3 +224,10 @@ def test_a_standby_follows_random_changes(library, seed):
         steps += [pick(STEPS).format(x=pick("xy"), y=pick("xy"), i=pick(places), j=pick(places)) for _ in range(15)]
         steps += [CRASH, "state(x, y, one, s, rows)"]
     check_beside_plain(steps)
+
+
+@pytest.mark.parametrize("count", [300, pytest.param(900, marks=pytest.mark.heavy), pytest.param(5000, marks=pytest.mark.heavy)])
+@pytest.mark.parametrize("again", ["import importlib; importlib.reload(lib);", "del sys.modules['lib']; import lib"])
+def test_unchanged_objects_keep_their_class_when_its_module_is_imported_anew(library, count, again):
+    shown = "print(sum(type(it) is lib.Item for it in x), len(set(map(type, x))), x[9])"
+    check_beside_plain([library, f"x = [lib.Item(n) for n in range({count})]", "len(x)", again, CRASH, shown])

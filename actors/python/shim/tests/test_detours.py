@@ -158,6 +158,17 @@ for keeper, (give, call) in (OF_PROCESS | OF_OBJECTS).items():
     for part, data in ("row", ROWS), ("array", ARRAY):
         cell = give.replace("CALLBACK", "(lambda *_, row=it[9]: row.__setitem__(0, 7))")
         HELD[f"{part} by {keeper}"] = data, cell, "assert it[9][0] == 0", call, "it[9][0]"
+# The standard library keeps these where nbos has no rule.
+RARE = "import pkgutil; pkgutil.iter_importer_modules.register(int, {});"
+FUNCTIONS = {
+    "default": ("pass", "lambda at, n, row=it[9]: row.__setitem__(at, n)"),
+    "closure": ("def make(row): return lambda at, n: row.__setitem__(at, n)", "make(it[9])"),
+    "inner function": ("def make():\n    def put(at, n): it[9][at] = n\n    return put", "make()"),
+    "function from a method": ("class M:\n    def make(self): return lambda at, n: it[9].__setitem__(at, n)", "M().make()"),
+}
+for way, (maker, made) in FUNCTIONS.items():
+    for part, data in ("row", ROWS), ("array", ARRAY):
+        HELD[f"{part} by a rare {way}"] = data, maker, RARE.format(made), "pkgutil.iter_importer_modules(0, 7);", "it[9][0]"
 UMASK = "os.umask(0)"
 SETTINGS = {
     "list": ("steps = [lib.set_level]", "steps[0](7)", "lib.level"),
@@ -199,7 +210,7 @@ SETTINGS = {
     ),
 }
 CASES = HELD | SETTINGS
-QUICK = ("method", "row", "list", "builtin", "array by finalize")
+QUICK = ("method", "row", "list", "builtin", "array by finalize", "row by a rare closure")
 
 
 @pytest.mark.parametrize("name", [it if it in QUICK else pytest.param(it, marks=pytest.mark.heavy) for it in CASES])
@@ -264,3 +275,16 @@ def test_records_that_a_library_has_let_go_are_left_alone(tmp_path, row):
         session.run("rows2, rows3 = rows[::-2], rows[5]", "rows[7]", "lib.set_level(len(rows))")
         assert "rows" not in session.run("lib.notify()", "%nbos why")
         assert "rows" in session.run("lib.keep(rows[9])", "lib.notify()", "%nbos why")
+
+
+def test_inner_functions_that_have_ended_cost_later_cells_no_look(tmp_path):
+    helper = "def f(k=1): return sorted(range(3), key=lambda at: rows[at][0] / k), sum(k for _ in rows if k is not END), [k for _ in rows]"
+    model = "class M:\n    def go(self, k): print(max([1], key=lambda _: len(rows) is k))\n    def make(self, k): return lambda: rows[k]"
+    with moving() as session:
+        session.run(with_library(tmp_path, LIBRARY) + ", os", "END = 'end'; rows = [[0] for _ in range(20_000)]", helper, model)
+        for code in ("f()", "m = [M()]", "m[0].go(1)", "g = m[0].make(1)", "del g; m[0].go(1)", "f(0)", "1 / 0", "f()"):
+            session.touches(code)
+            session.attempt(code)
+            assert "rows" not in session.run("os.getcwd()", "%nbos why"), code
+        session.move()
+        assert "rows" not in session.run("f()", "os.getcwd()", "%nbos why")

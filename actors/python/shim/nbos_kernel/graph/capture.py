@@ -166,6 +166,7 @@ class Capture:
         _warn(*IDENTITIES.runs(self._plan.codes, session.groups.by_key.values(), self._plan.names | reads, session.namespace))
         IDENTITIES.let_go()
         session.fold(session.groups.of(self._before))
+        self._unnamed.expect(self._before)
         self._is_looked_at = False
 
     def _widen(self, more: Scope, has_imported: bool) -> None:
@@ -304,9 +305,8 @@ class Capture:
 
     def idle_groups(self, keys: Iterable[str], give_way: Callable[[], None]) -> tuple[Delta, bool]:
         """Another part: these groups. False when it was interrupted."""
-        by_key = self._session.groups.by_key
+        session, by_key = self._session, self._session.groups.by_key
         delta = self._begin_look(give_way)
-        session = self._session
         session.codec.refresh()
         session.codec.check = give_way
         try:
@@ -479,11 +479,11 @@ class Capture:
 
     def _look_at_places(self) -> set[str]:
         """Read the places; returns the members that are new or gone, or that have to be pickled in another way."""
-        places = self._session.places
-        before = set(places.now)
-        now, known = places.look(self._unnamed.widened(self._scope())), self._session.groups.by_member
-        self._session.codec.refresh()  # what the notebook put into a module is none of the objects that travel by name
-        return {member for member in before.union(now) if member not in now or member not in known} | self._session.with_outdated_names()
+        session, scope, before = self._session, self._scope(), set(self._session.places.now)
+        now, known = session.places.look(self._unnamed.widened(scope)), session.groups.by_member
+        session.codec.refresh()  # what the notebook put into a module is none of the objects that travel by name
+        found = session.with_outdated_classes() if scope.reaches(("reload", "modules")) and not self.narrow else set()
+        return {member for member in before.union(now) if member not in now or member not in known} | session.with_outdated_names() | found
 
     def _give_up(self, error: Exception, delta: Delta, current: set[str], touched: set[str]) -> None:
         """The look itself failed. What the cell may have touched is pinned and not kept as it was:

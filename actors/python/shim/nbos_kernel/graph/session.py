@@ -6,6 +6,7 @@ import builtins
 import gc
 import sys
 import warnings
+import weakref
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from typing import Any
@@ -31,11 +32,11 @@ from nbos_kernel.kinds.cython_cells import CythonCells
 from nbos_kernel.kinds.figures import Pyplot
 from nbos_kernel.kinds.logs import Logging
 from nbos_kernel.objects import rebuild
-from nbos_kernel.objects.classify import nans
+from nbos_kernel.objects.classify import is_notebook_class, nans
 from nbos_kernel.objects.pins import BOOK, Pin, is_absent
 from nbos_kernel.packages.baggage import Baggage
 from nbos_kernel.project.directory import Project
-from nbos_kernel.settings import collector
+from nbos_kernel.settings import collector, holders
 from nbos_kernel.settings.ambient import providers
 from nbos_kernel.settings.comms import Comms
 from nbos_kernel.settings.extensions import Extensions
@@ -109,6 +110,7 @@ class Session:
         self.outdated: dict[str, list[str]] = {}
         # Functions that this version of Python cannot have, by name, with the reason. The next cell's stderr tells about them.
         self.lost: dict[str, str] = {}
+        self._outdated: weakref.WeakSet[type] = weakref.WeakSet()
         # The keys of the groups whose heaps Python has read or loaded since `fold`. The scanner leaves no dictionaries there.
         self.unfolded: set[str] = set()
 
@@ -230,6 +232,19 @@ class Session:
         referred.has_dropped, referred.new = False, []
         return {member for it in groups for member in it.members}
 
+    def with_outdated_classes(self) -> set[str]:
+        """The members with instances of a class whose module was imported anew. That class now travels by value, which no seal shows."""
+        outdated = set[type]()
+        groups = [it for it in self.groups.by_key.values() if it.facts.types and it.key not in self.groups.unreached]
+        with suppress(Exception):  # a metaclass may refuse anything
+            classes = set[type]().union(*(it.facts.named_classes | it.facts.types - {*it.facts.classes.values()} for it in groups))
+            outdated = {it for it in classes if not _is_at_home(it) and it not in self._outdated and is_notebook_class(it)}
+        self._outdated.update(outdated)
+        groups = [it for it in groups if not outdated.isdisjoint(it.facts.types | it.facts.named_classes)]
+        for group in groups:
+            group.seal = group.core = group.routes = None
+        return {member for it in groups for member in it.members}
+
     def _hold(self, tag: str) -> Any:
         found = self.libraries.hold(tag)
         self.codec.by_name[id(found)] = tag  # the walk that follows the load must know it
@@ -264,3 +279,7 @@ class _Tags(dict[str, Any]):
             return self._hold(tag)
         # Released versions also name the formatters that an extension has added.
         return {f"formatter.{type(it).__name__}": it for it in self.get("formatters", {}).values()}[tag]
+
+
+def _is_at_home(cls: type) -> bool:
+    return holders.attributes(sys.modules.get(str(cls.__module__))).get(cls.__name__) is cls

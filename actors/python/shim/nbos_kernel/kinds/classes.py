@@ -259,6 +259,8 @@ class Class(Kind):
             walker.push(*derived[1])
         if not is_notebook_class(cls):
             walker.calls(vars(cls).get("__module__"), type.__getattribute__(cls, "__name__"))
+            if not any("__hash__" in vars(it) for it in type(cls).__mro__[:-1]):  # a metaclass may refuse it
+                walker.found.named_classes.add(cls)
 
 
 # Slots, and what C code computes: the class of the other process has its own.

@@ -40,6 +40,7 @@ class Facts:
         self.has_pins_in_heap = False  # only the pickle or the load of a group shows this
         self.codes: list[CodeType] = []  # of the notebook's functions
         self.calls: set[tuple[str, str]] = set()  # the home and the name of each function, class and module of a library
+        self.named_classes: set[type] = set()  # the classes among these, which include those of the heap's nodes
         self.identities: set[int] = set()  # the integers below that are the addresses of objects
         self.borrowed: set[int] = set()  # the tokens of others that a batch has met
         self.weight = 0  # about the number of objects that take Python code to pickle
@@ -63,6 +64,7 @@ class Facts:
         self.has_outside |= other.has_outside
         self.codes += other.codes
         self.calls |= other.calls
+        self.named_classes |= other.named_classes
         self.identities |= other.identities
         self.borrowed |= other.borrowed
         self.weight += other.weight

@@ -1,11 +1,12 @@
 """The variables and settings that a cell can change without naming them: through a text, a callback or a function in a container.
 
 Code is *foreign* if it belongs to a library without rules of its own, or lies behind a pinned object. All code is while Python itself
-keeps a callback of the notebook.
+keeps a callback of the notebook, or anything but a variable keeps a function with a closure or defaults.
 """
 
 from __future__ import annotations
 
+import dis
 import functools
 import re
 import sys
@@ -13,7 +14,7 @@ import weakref
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from types import CodeType
-from typing import Any
+from typing import Any, NamedTuple
 
 from nbos_kernel.graph.groups import NOTHING
 from nbos_kernel.graph.session import Session
@@ -28,16 +29,35 @@ _CHANGES = re.compile(r"\w[(\[]|\w\.[^\W\d]|[-+*/|&^@%]=")
 _NAME = re.compile(r"[^\W\d]\w*")
 # A longer text is data.
 _LONGEST = 10_000
-# By identity, the code of functions that no variable has led to, and of the statement that made them.
-_DEFINED: dict[int, tuple[weakref.ref[CodeType], weakref.ref[CodeType]]] = {}
+# By the identity of their code, the functions that no variable has led to.
+_DEFINED: dict[int, _Defined] = {}
+# This operation gives a function defaults if its argument has one of these bits.
+_MAKES, _DEFAULTS = (dis.opmap.get("SET_FUNCTION_ATTRIBUTE") or dis.opmap["MAKE_FUNCTION"]), 0b11
 
 
-def note(statement: CodeType) -> None:
-    for code in statement.co_consts:
-        if type(code) is CodeType:
-            _DEFINED[id(code)] = weakref.ref(code, functools.partial(_DEFINED.pop, id(code))), weakref.ref(statement)
-            if code.co_name.endswith(("comp>", "<genexpr>")):
-                note(code)
+class _Defined(NamedTuple):
+    code: weakref.ref[CodeType]
+    maker: weakref.ref[CodeType]
+    # The count of the code's references before its maker ran. Caches have some of them.
+    before: int
+    # Its functions may hold objects, in a closure or as defaults.
+    is_bound: bool
+
+    def is_alive(self) -> bool:
+        return sys.getrefcount(self.code()) > self.before - (self.maker() is None)
+
+
+def note(maker: CodeType) -> None:
+    """This statement or function is about to run."""
+    inner = [weakref.ref(it, functools.partial(_DEFINED.pop, id(it))) for it in maker.co_consts if type(it) is CodeType]
+    steps = maker.co_code if inner else b""
+    has_defaults = any(it == _MAKES and argument & _DEFAULTS for it, argument in zip(steps[::2], steps[1::2]))
+    for ref, before in [(it, sys.getrefcount(it())) for it in inner]:
+        code: Any = ref()
+        if not code.co_name.endswith("comp>"):
+            is_bound = has_defaults or code.co_freevars not in ((), ("__class__",))
+            _DEFINED.setdefault(id(code), _Defined(ref, weakref.ref(maker), before, is_bound))
+        note(code)
 
 
 def forget(code: CodeType) -> None:
@@ -75,8 +95,9 @@ class Unnamed:
     def before(self, plan: Plan, reached: set[str]) -> set[str]:
         """The cell is about to run. Gives the further names under which it may call libraries."""
         self._session.callbacks.note()
-        self.is_foreign |= bool(self._session.callbacks.own)
-        self.of_callbacks |= {*self._callbacks(), *self.holds.held(reached)}
+        names, has_bound = self._callbacks()
+        self.is_foreign |= has_bound or bool(self._session.callbacks.own)
+        self.of_callbacks |= {*names, *self.holds.held(reached)}
         names = {*self.of_callbacks, *self.in_texts(plan, reached)}
         self._names |= names
         for group in self._groups.of(self._groups.closure(names | plan.names, names, plan.attributes - names)):
@@ -86,6 +107,11 @@ class Unnamed:
                 for facts in group.behind(names | plan.names):
                     names.update(*facts.calls, filter(None, map(library_of, facts.types)))
         return names
+
+    def expect(self, reached: set[str]) -> None:
+        """The functions of these members may run now. The shim has read their code by then, which adds to its references."""
+        for code in {id(it): it for group in self._groups.of(reached) for it in group.facts.codes}.values():
+            note(code)
 
     def count(self, reached: set[str], *, is_first: bool) -> None:
         """Foreign code is about to run. A group to which a callback leads gets its look anyway."""
@@ -114,19 +140,22 @@ class Unnamed:
             self._session.lost[callbacks.key] = notice
         named = plan.names | self._names
         groups = self._groups.of(self._groups.closure(named, named, plan.attributes - self._names))
-        if self.is_foreign or callbacks.own or any(it.pins for it in groups):
+        has_bound = bool(_DEFINED) and self._callbacks()[1]
+        for key in [key for key, it in list(_DEFINED.items()) if not it.is_alive()]:
+            _DEFINED.pop(key, None)
+        if self.is_foreign or callbacks.own or has_bound or any(it.pins for it in groups):
             self.holds.expose(groups, named)
 
-    def _callbacks(self) -> set[str]:
-        """The names in the notebook's functions that no variable holds."""
-        found = set[str]()
+    def _callbacks(self) -> tuple[set[str], bool]:
+        """The names in the notebook's functions that no variable holds, and whether one of these functions may hold objects."""
+        found, has_bound = set[str](), False
         for group in [it for it in self._groups.by_key.values() if it.facts.codes]:
             for code in group.facts.codes:
                 forget(code)
             if any(map(is_place, group.members)):
                 found.add(group.key)
-        for function, statement in list(_DEFINED.values()):
-            # The count has the argument of this call, and the constants of a statement that some cache keeps.
-            if sys.getrefcount(function()) > 1 + (statement() is not None) and (held := function()) is not None:
+        for it in list(_DEFINED.values()):
+            if it.is_alive() and (held := it.code()) is not None:
                 code_names(held, found)
-        return found
+                has_bound |= it.is_bound
+        return found, has_bound

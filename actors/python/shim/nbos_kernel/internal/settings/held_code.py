@@ -75,7 +75,7 @@ class HeldCode:
         """Other members are not asked what they wrap, because a proxy would run its code."""
         members = [it for it in list(holders.attributes(owner).values()) if type(it) in (FunctionType, classmethod, staticmethod, property)]
         found = [it for member in members for it in holders.functions_of(member)]
-        return [Piece(it.__code__, it.__globals__) for it in found if self._own.is_code(it)]
+        return [Piece(copy_of(it.__code__), it.__globals__) for it in found if self._own.is_code(it)]
 
 
 def _has_effect(piece: Piece) -> bool:

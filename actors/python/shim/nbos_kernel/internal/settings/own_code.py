@@ -40,7 +40,9 @@ class Piece(NamedTuple):
 
 def copy_of(code: CodeType) -> CodeType:
     """The caches of `statements` get a copy. A lambda or a comprehension that they held would look like a library's callback."""
-    return marshal.loads(marshal.dumps(code)) if CodeType in map(type, code.co_consts) else code
+    with suppress(ValueError):  # a decorator may have put any object among the constants
+        return marshal.loads(marshal.dumps(code)) if CodeType in map(type, code.co_consts) else code
+    return code
 
 
 def _held(it: Any) -> list[Any]:
@@ -99,7 +101,8 @@ class OwnCode:
         for piece in work:
             for function, cls in self._functions(piece) if len(new) < _MOST else ():
                 if self.is_own(function.__globals__) and function.__code__ not in new and function.__code__ not in self.pieces:
-                    found = {it: Piece(it, function.__globals__, cls) for it in statements.parts(function.__code__)}
+                    code = copy_of(function.__code__) if function.__globals__ is self._namespace else function.__code__
+                    found = {it: Piece(it, function.__globals__, cls) for it in statements.parts(code)}
                     new |= found
                     work += found.values()
         self.pieces |= new
