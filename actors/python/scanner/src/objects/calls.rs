@@ -113,16 +113,10 @@ fn of_scan(scan: &mut Scan, command: &[u8], argument: Object) -> Result<Owned> {
             scan.numbers.close();
             Owned::list([])
         }
-        b"enter" => {
-            let (range, found) = (scan.enter(argument)?, take(&mut scan.found));
-            Owned::list([
-                list(found.blocks),
-                Owned::list(found.outside.into_iter().map(Ok)),
-                pieces(scan, range),
-                Owned::integer(found.nodes as i64),
-                Owned::integer(found.items as i64),
-            ])
-        }
+        b"enter" => scan.enter(argument).and_then(|range| found(scan, range)),
+        b"note" => scan.note_column(argument),
+        b"recall" if scan.recalls_column(argument.hold().content()?)? => found(scan, 0..0),
+        b"recall" => Owned::list([]),
         b"met" => list(
             integers(argument)
                 .map(|it| it as usize)
@@ -134,6 +128,18 @@ fn of_scan(scan: &mut Scan, command: &[u8], argument: Object) -> Result<Owned> {
         b"piece" => Encoder::new(scan)?.piece(index(argument)?),
         _ => Err(Stop::Refused),
     }
+}
+
+/// `Found` in the shim's `heap.py` has these fields.
+fn found(scan: &mut Scan, range: Range<usize>) -> Result<Owned> {
+    let found = take(&mut scan.found);
+    Owned::list([
+        list(found.blocks),
+        Owned::list(found.outside.into_iter().map(Ok)),
+        pieces(scan, range),
+        Owned::integer(found.nodes as i64),
+        Owned::integer(found.items as i64),
+    ])
 }
 
 /// Frees the numbers of a block that the scan has not met. Gives its signature, and its long containers with their pieces.

@@ -3,7 +3,7 @@
 //! A number belongs to an address, and no object is kept alive for it. A new object at the address of a dead one inherits its number.
 //! An inherited number is harmless, because signatures come from content alone.
 
-use super::memory::{Addresses, Map, Push};
+use super::memory::{Addresses, Map, Push, mix};
 use super::notes::Notes;
 use super::stamps::Stamps;
 use super::sys::Object;
@@ -139,6 +139,11 @@ impl Numbers {
     pub(super) fn address(&self, number: u32) -> usize {
         let (block, place) = split(number);
         self.blocks[block].addresses.get(place).map_or(0, |it| *it)
+    }
+
+    /// The signature changes as soon as one of these numbers is freed, or stands for another address.
+    pub(super) fn sign(&self, numbers: impl Iterator<Item = u32>) -> u64 {
+        numbers.fold(0, |all, it| mix(all, self.address(it) as u64))
     }
 
     /// An object may inherit the number of one that lay a few bytes away.

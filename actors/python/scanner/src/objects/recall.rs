@@ -13,7 +13,7 @@ use super::numbers::{Numbers, join, split};
 use super::pieces::{Piece, listed};
 use super::reader::{Layout, Sort, Table};
 use super::scan::{Form, Item, Scan, first_mark, is_key};
-use super::sys::{Object, prefetch, with_memory};
+use super::sys::{Object, Owned, prefetch, with_memory};
 use super::{Result, Stop};
 use crate::pages::PAGE;
 
@@ -107,6 +107,35 @@ impl Scan {
             };
             number = next;
         }
+    }
+
+    /// The note of a part of an array whose elements cannot change: a signature of the addresses of its nodes, and their numbers.
+    pub(super) fn note_column(&self, elements: Object) -> Result<Owned> {
+        let (mut numbers, mut note) = (Vec::new(), Vec::new());
+        for at in 0..elements.list_len() {
+            self.met(elements.list_item(at)?.address())
+                .map_or(Ok(()), |it| numbers.try_push(it))?;
+        }
+        numbers.sort_unstable();
+        numbers.dedup();
+        note.try_reserve(8 + 4 * numbers.len())?;
+        note.extend(self.numbers.sign(numbers.iter().copied()).to_ne_bytes());
+        note.extend(numbers.into_iter().flat_map(u32::to_ne_bytes));
+        Owned::bytes(&note)
+    }
+
+    /// Meets the nodes of such a note, whose array was not written since. False if they have to be read.
+    pub(super) fn recalls_column(&mut self, note: &[u8]) -> Result<bool> {
+        let (signature, numbers) = note.split_first_chunk().ok_or(Stop::Refused)?;
+        let mut numbers = numbers.as_chunks().0.iter().copied().map(u32::from_ne_bytes);
+        if self.recall.phase == Phase::Unchecked {
+            self.check_pages();
+        }
+        if self.recall.phase != Phase::Checked || self.numbers.sign(numbers.clone()).to_ne_bytes() != *signature {
+            return Ok(false);
+        }
+        self.recall.nodes += 1;
+        self.enter_by(|scan| numbers.try_for_each(|it| scan.follow(it)).map(|()| true))
     }
 
     /// The pieces of a long container.

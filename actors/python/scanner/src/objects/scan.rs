@@ -157,8 +157,13 @@ impl Scan {
 
     /// Visits all that the items of a list lead to. Gives the list's pieces.
     pub(super) fn enter(&mut self, list: Object) -> Result<Range<usize>> {
+        self.enter_by(|scan| scan.cut(list.hold(), Sort::List, false))
+    }
+
+    /// Visits all that lies below the nodes which `start` meets.
+    pub(super) fn enter_by<T>(&mut self, start: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         (self.entries, self.found, self.is_closed) = (self.entries + 1, Found::default(), false);
-        let pieces = self.cut(list.hold(), Sort::List, false)?;
+        let answer = start(self)?;
         while !self.far.is_empty() || !self.recall.is_done() {
             self.read_referents()?;
             self.visit_deep()?;
@@ -170,7 +175,7 @@ impl Scan {
                 self.visit_deep()?;
             }
         }
-        self.late_keys.is_empty().then_some(pieces).ok_or(Stop::Refused)
+        self.late_keys.is_empty().then_some(answer).ok_or(Stop::Refused)
     }
 
     /// `later` gives the number of the node that is read so many steps from now.

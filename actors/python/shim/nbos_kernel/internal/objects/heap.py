@@ -73,9 +73,11 @@ class Column:
     found: Found
     # The first and the last page are compared by their bytes, so the addresses there must not be used again.
     edges: list[Any]
+    # Long texts are nodes, which each scan has to meet again. The scanner does so by this note, without reading them.
+    note: bytes | None = None
 
     def is_constant(self) -> bool:
-        return not self.found.blocks and all(type(it) is float for it in self.found.outside)
+        return (not self.found.blocks or self.note is not None) and all(type(it) is float for it in self.found.outside)
 
 
 # By signature. Groups keep their units alive.
@@ -136,6 +138,12 @@ class Scan:
         self.arrays: dict[int, tuple[Any, list[Column]]] = {}
 
     def enter(self, member: str, entries: list[Any]) -> Found:
+        self._begin(member)
+        found = Found(*self._call(b"enter", entries))
+        self.outside.update(zip(map(id, found.outside), found.outside))
+        return found
+
+    def _begin(self, member: str) -> None:
         if not self.has_begun:
             # Other threads would run during a check or a description, and could change a container that is half read.
             alone = not self._store.chunks.copies
@@ -150,9 +158,6 @@ class Scan:
         if member != self._member:
             self._member = member
             self._call(b"variable", None)
-        found = Found(*self._call(b"enter", entries))
-        self.outside.update(zip(map(id, found.outside), found.outside))
-        return found
 
     def enter_array(self, member: str, array: Any, elements: Callable[..., list[Any]]) -> list[Found]:
         """`elements` takes a slice, unless the array is a queue or a cache. A frame has all its columns of objects in one array."""
@@ -168,13 +173,23 @@ class Scan:
 
     def _column(self, member: str, version: bytes | None, elements: Callable[[], list[Any]]) -> Column:
         column = _COLUMNS.get(version or b"")
-        if column is None or not all(self._is_sent(signature) for _, signature in column.found.pieces):
+        if column is None or not all(self._is_sent(signature) for _, signature in column.found.pieces) or not self._recalls(member, column):
             values = elements()
             column = Column(self.enter(member, values), values[:_EDGE] + values[-_EDGE:])
+            if version is not None and column.found.blocks and _are_fixed(column.edges) and _are_fixed(values):
+                column.note = self._call(b"note", values)
             if version is not None and column.is_constant():
                 _COLUMNS[version] = column
         self.outside.update((id(it), it) for it in column.found.outside)
         return column
+
+    def _recalls(self, member: str, column: Column) -> bool:
+        if column.note is None:
+            return True
+        self._begin(member)
+        if answer := self._call(b"recall", column.note):
+            column.found = Found(*answer)._replace(outside=column.found.outside, pieces=column.found.pieces)
+        return bool(answer)
 
     def met(self, addresses: list[int]) -> list[int]:
         return self._call(b"met", addresses) if self.has_begun else []
@@ -350,6 +365,11 @@ class Unsent(Heap):
 
     def _use(self, key: int, call: Call) -> Call:
         raise Needed
+
+
+def _are_fixed(values: list[Any]) -> bool:
+    """Whether all nodes among them are texts. The scan has hashed their classes."""
+    return all(it in ATOMS or layouts.to_copy(it).sort is layouts.Sort.VALUE for it in set(map(type, values)))
 
 
 def _has_own_hash(outside: Any) -> bool:
