@@ -15,6 +15,7 @@ from nbos_kernel.internal.kinds import shortcut
 from nbos_kernel.objects.singletons import Singletons
 
 BARS = "import math, sys, matplotlib.pyplot as plt; ax = plt.gca(); ax.bar(range(40), 1); plt.close(); bar = lambda: ax.patches[20]"
+TIMES = "import pandas as pd; times = pd.date_range('2020', periods=2000); "
 # Each has a cell, and an expression to compare.
 CASES = {
     "a list of a variable": ("log = []; bar().data = {'a': (log,)}", "log.append(1), bar().data"),
@@ -23,6 +24,11 @@ CASES = {
     "by name": ("bar().data = [math.nan, sys.path]", "math.nan in bar().data, bar().data[1] is sys.path"),
     "a set": ("bar().data = [set(range(0, 400, 8)) - {16}]", "bar().data"),
     "a class of the notebook": ("class C: n = 1\nbar().data = [C()]", "type(bar().data[0]) is C"),
+    "periods": (TIMES + "pd.Series(1, times).plot(ax=ax.twiny());", "ax.figure.axes[1].lines[0].get_xdata()[1500:1502]"),
+    "dates": (TIMES + "ax.twiny().plot(times.date, times.day);", "ax.figure.axes[1].lines[0].get_xdata()[1500:1502]"),
+    "times in a zone": (TIMES + "bar().data = times.tz_localize('Europe/Oslo').to_pydatetime()", "bar().data[200] - bar().data[0]"),
+    "one other among times": (TIMES + "a = bar().data = times.to_numpy(object); log = a[99] = []; del a", "bar().data[99] is log"),
+    "a changed time": (TIMES + "bar().data = times.to_numpy(object)", "bar().data[9], bar().data.__setitem__(9, times[0])"),
     "a part as a key": ("bar().data = {ax.patches[9]: 1}", "bar().data[ax.patches[9]]"),
 }
 
@@ -45,10 +51,10 @@ def test_the_walk_finds_the_same_facts_without_it(monkeypatch, data):
     assert len(quickly[0]) > 5000 and quickly == walked(figure)
 
 
-@pytest.mark.parametrize("name", [it if it == "its dictionary" else pytest.param(it, marks=pytest.mark.heavy) for it in CASES])
+@pytest.mark.parametrize("name", [it if it in ("its dictionary", "periods") else pytest.param(it, marks=pytest.mark.heavy) for it in CASES])
 def test_one_part_among_many_keeps_what_it_shares(name):
     cell, shown = CASES[name]
-    check_beside_plain([BARS, cell, CRASH, f"print({shown})", MOVE, f"print({shown})"])
+    check_beside_plain([BARS, cell, CRASH, f"print({shown})", CRASH, f"print({shown})", MOVE, f"print({shown})"])
 
 
 @pytest.mark.heavy

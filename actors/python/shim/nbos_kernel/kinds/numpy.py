@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 import numpy
 
 from nbos_kernel.compat import numpy as compat
-from nbos_kernel.internal.objects import layouts
+from nbos_kernel.internal.objects import layouts, values
 from nbos_kernel.internal.project.identity import DESCRIPTORS
 from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.kinds import instances, numpy_small  # noqa: F401 - the second enters its describer
@@ -27,6 +27,7 @@ from nbos_kernel.objects.classify import is_notebook_class
 from nbos_kernel.objects.digests import Memory, Shown, attributes, hash_of
 from nbos_kernel.objects.kind import Call, Child, Found, Kind, Sharing, Type, full_name
 from nbos_kernel.objects.libraries import library_of
+from nbos_kernel.objects.survey import MANY, is_value
 from nbos_kernel.project.disks import DISKS
 
 if TYPE_CHECKING:
@@ -93,6 +94,8 @@ class Array(Kind):
         layout = (arrays.class_of(array), array.dtype, array.shape, arrays.order_of(array), bool(array.flags.writeable))
         if array.dtype.hasobject:
             elements = pickler.elements(array) or arrays.elements_in_order(array)
+            if type(elements) is list and (pickled := values.at_once(elements)):
+                elements = Call(pickle.loads, pickled)
             return arrays.own_objects, layout, (elements, arrays.state_of(array)), None, None, arrays.set_objects
         return arrays.own, (pickle.PickleBuffer(arrays.bytes_of(array)), *layout), arrays.state_of(array), None, None, arrays.set_state
 
@@ -104,7 +107,12 @@ class Array(Kind):
             return (base, arrays.address(array), array.dtype, array.shape, array.strides, array.flags.writeable) if is_simple else None
         if not array.flags.carray or not array.ndim:
             return None
-        return array.dtype, array.shape, array.ravel().tolist() if kind == "O" else array.size and digest(array.view("u1").data)
+        if kind != "O":
+            return array.dtype, array.shape, array.size and digest(array.view("u1").data)
+        elements: Any = array.ravel().tolist()
+        # The scanner reads Python's own values by itself, but would ask about each of a library.
+        is_asked = len(elements) >= MANY and not any(map(is_value, map(type, elements[:1])))
+        return array.dtype, array.shape, (is_asked and values.at_once(elements)) or elements
 
     def digest(self, array: Any) -> Found:
         flags = f"{array.flags.c_contiguous}{array.flags.f_contiguous}{array.flags.writeable}"

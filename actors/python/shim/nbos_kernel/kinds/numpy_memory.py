@@ -12,6 +12,7 @@ import numpy
 
 from nbos_kernel.internal.objects.heap import is_base
 from nbos_kernel.internal.objects.layouts import likely_sort
+from nbos_kernel.internal.objects.values import are_alike
 from nbos_kernel.internal.project import renames
 from nbos_kernel.internal.project.identity import DESCRIPTORS
 from nbos_kernel.internal.settings.opened import OPENED
@@ -155,7 +156,8 @@ def walk_elements(walker: Walker, root: Any) -> None:
     """Thousands of views may lead to one array of objects."""
     if (mark := ("elements", id(root))) not in walker.passed and not is_cut(walker, root):
         walker.passed.add(mark)
-        walker.elements(elements_of(walker.keep(root)))
+        elements = elements_of(walker.keep(root))
+        walker.elements(elements[:1] if are_alike(elements) else elements)
 
 
 # What payloads call.

@@ -1,26 +1,32 @@
-"""The section of a unit that has its values, such as dates."""
+"""Pickles many values at once, such as the dates of a unit."""
 
 from __future__ import annotations
 
 import datetime
 import io
+import operator
 import pickle
 import sys
+import zoneinfo
 from collections.abc import Callable
+from contextlib import suppress
 from types import FunctionType
 from typing import Any
 
 from nbos_kernel.internal.objects import loading
-from nbos_kernel.internal.objects.layouts import CONSTANTS
+from nbos_kernel.internal.objects.layouts import CONSTANTS, is_any_value
 from nbos_kernel.internal.objects.scanner import Refused
 from nbos_kernel.objects import rebuild
-from nbos_kernel.objects.classify import is_a, is_notebook_class
+from nbos_kernel.objects.classify import ATOMS, defines, is_a, is_notebook_class
 from nbos_kernel.objects.kind import Call
 from nbos_kernel.objects.singletons import Singletons
+from nbos_kernel.objects.survey import MANY
 from nbos_kernel.stored import stored
 
 # Libraries for tests put a class of their own in its place.
 _DATE = datetime.date
+# These zones are values too.
+_FIXED_ZONES = frozenset({type(None), datetime.timezone, zoneinfo.ZoneInfo})
 
 
 class _ValuePickler(pickle.Pickler):
@@ -55,6 +61,22 @@ def section_of(values: list[Any], singletons: Singletons) -> bytes:
     except Exception as error:
         raise Refused from error
     return loading.SECTION.pack(loading.VALUES, file.tell()) + file.getvalue()
+
+
+def are_alike(values: list[Any]) -> bool:
+    """Whether they are many values of one class that hold nothing of the notebook, as the dates along a line of a figure do."""
+    if len(values) < MANY or (cls := type(values[0])) in ATOMS or not is_any_value(cls) or rebuild.Context.has_older_nodes:
+        return False
+    if not all(type(it) is cls for it in values):
+        return False
+    return not defines(cls, "tzinfo") or set(map(type, map(operator.attrgetter("tzinfo"), values))) <= _FIXED_ZONES
+
+
+def at_once(values: list[Any]) -> bytes | None:
+    """The pickle of values that are alike. The group's pickler would run Python code for each of them."""
+    with suppress(pickle.PicklingError, TypeError):  # a patch may have taken the name of their class
+        return pickle.dumps(_by_classes(values), 5) if are_alike(values) else None
+    return None
 
 
 def flags_of(values: list[Any]) -> list[Callable[[], bytes]]:
