@@ -131,3 +131,15 @@ def test_a_query_with_a_part_that_cannot_be_copied_is_pinned(column) -> None:
         assert (session.run("frame.height"), session.pinned()) == ("100000", ["made"])
         session.move()
         assert session.run("made.collect().shape") == "(100000, 4)"
+
+
+@pytest.mark.parametrize("column", ["words", "pl.when(a % 5 > 0).then(words)", "words.list.to_array(9)", "pl.struct(a, w=words)"])
+def test_many_short_texts_in_a_row_travel_as_their_memory(column) -> None:
+    needs("polars", "pyarrow")
+    making = f"words = (a.cast(str) + ' b c d e f g h i').str.split(' '); frame = frame.with_columns(w={column})"
+    from nbos_kernel.kinds.polars import _as_arrow
+
+    exec(f"{FRAME}\n{making}", made := {})
+    assert _as_arrow(made["frame"]["w"]) is not None
+    question = "print(frame, frame.schema, frame['w'][77_777], part)"
+    check_beside_plain([FRAME, making, "part = frame[30_001:]", CRASH, question, "frame = frame.with_columns(z=1)", MOVE, question])

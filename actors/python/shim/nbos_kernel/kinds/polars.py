@@ -8,6 +8,7 @@ import io
 import pickle
 import weakref
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 import polars
@@ -74,7 +75,17 @@ def _as_arrow(column: Any) -> Any:
     if "fixed_size_list<" in str(data.type) and any(it.offset for it in data.chunks):
         return None  # polars 1 cannot take such a slice back
     # A slice has the buffers of its whole column. The estimate leaves out the 16 bytes that point to each text.
-    return None if data.get_total_buffer_size() > 2 * (column.estimated_size() + 16 * len(column)) else data
+    beyond = data.get_total_buffer_size() // 2 - column.estimated_size()
+    return data if beyond <= 16 * len(column) or beyond <= 16 * sum(map(_count_values, data.chunks)) else None
+
+
+def _count_values(chunk: Any) -> int:
+    """The values inside its lists and records count one by one."""
+    if not chunk.type.num_fields:
+        return len(chunk)
+    with suppress(NotImplementedError):  # Arrow cannot take every type apart
+        return sum(map(_count_values, parts if type(parts := chunk.flatten()) is list else [parts]))
+    return len(chunk)
 
 
 class Content(Kind):
