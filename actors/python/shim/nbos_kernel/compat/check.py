@@ -52,6 +52,7 @@ OPTIONAL = (
         unchecked="_df _from_pydf _from_pyexpr _from_pyseries _ldf _pyexpr _s",
         files="kinds/polars.py internal/settings/polars_steps.py",
     ),
+    Library("spacy", checked={}, unchecked="_context _doc_ref _sync_unset _vector _vector_norm _vectors", files="kinds/spacy.py"),
     Library("accelerate", checked={"accelerate.state": "PartialState._shared_state"}, files="kinds/accelerate.py"),
     Library("comm", checked={}, unchecked="_closed _msg_callback", files="settings/comms.py"),
     Library("flax", checked={"flax.serialization": "_STATE_DICT_REGISTRY"}, files="settings/jax_options.py"),

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ctypes
 import json
-import os
 import pickle
 from collections.abc import Callable
 from contextlib import suppress
@@ -14,7 +13,7 @@ from typing import Any
 import tokenizers
 
 from nbos_kernel.internal.kinds import hook_calls
-from nbos_kernel.internal.kinds.parts import words_of
+from nbos_kernel.internal.kinds.parts import memory_at, words_of
 from nbos_kernel.internal.objects.layouts import CONSTANTS, Constant
 from nbos_kernel.internal.objects.scanner import Refused
 from nbos_kernel.objects.digests import attributes, hash_of
@@ -60,10 +59,9 @@ def _answer(tokenizer: Any) -> Any:
 
 def _outline(tokenizer: Any) -> tuple[bytes, bytes] | None:
     """The memory of its model, and all other settings. None if a part is written in Python, or if the version hides either."""
-    # A wrong address gives an error in this file, where a direct read would crash.
-    with suppress(Exception), open("/proc/self/mem", "rb", buffering=0) as file:
+    with suppress(Exception):
         model = tokenizer.model
-        memory = os.pread(file.fileno(), len(_MODEL), words_of(model)[0] + _MODEL.start)
+        memory = memory_at(words_of(model)[0] + _MODEL.start, len(_MODEL))
         if sum(it in _RANDOM for it in memoryview(memory).cast("Q")) >= 2:
             return memory, pickle.dumps([_fields(tokenizer), _fields(model), sorted(tokenizer.get_added_tokens_decoder().items())])
     return None

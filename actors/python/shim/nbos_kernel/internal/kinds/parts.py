@@ -10,6 +10,7 @@ import ctypes
 import functools
 import gc
 import itertools
+import os
 import pickle
 import warnings
 from collections.abc import Iterable
@@ -35,6 +36,13 @@ def words_of(obj: Any) -> list[int]:
     """The fields of a compiled object. They are only compared, because any of them may be no address."""
     count = (type(obj).__basicsize__ - object.__basicsize__) // ctypes.sizeof(ctypes.c_size_t)
     return list((ctypes.c_size_t * count).from_address(id(obj) + object.__basicsize__))
+
+
+def memory_at(address: int, size: int) -> bytes:
+    """A wrong address gives fewer bytes, where a direct read would crash."""
+    with suppress(OSError, OverflowError), open("/proc/self/mem", "rb", buffering=0) as file:
+        return os.pread(file.fileno(), size, address)
+    return b""
 
 
 def fields_of(obj: Any) -> dict[str, Any]:
