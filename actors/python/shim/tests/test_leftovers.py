@@ -78,3 +78,33 @@ def test_a_pool_stays_while_it_works():
         assert session.pinned() == ["closed", "idle", "shut"]
         session.run("idle.shutdown()")
         assert session.pinned() == ["closed", "shut"]
+
+
+REFUSER = (
+    "import hashlib\nclass Own:\n  def __enter__(self): return hashlib.md5(b'a')\n  def __exit__(self, *_): pass\ndef use(): return it.name"
+)
+ENDED = {
+    "a loop": "for n, it in enumerate(map(hashlib.md5, [b'a'])): print(it.name)",
+    "a block": "with Own() as it: pass\nprint([it for it in range(2)])",
+    "an inner loop": "if True:\n  for n in range(2):\n    for it in [hashlib.md5()]: pass",
+    "a magic": "%%time\nfor it in [hashlib.md5()]: pass",
+}
+
+
+@pytest.mark.parametrize("use", ["it.name", "use()"])
+@pytest.mark.parametrize("name", ENDED)
+def test_the_pinned_variable_of_a_statement_is_told_at_its_first_use(name, use):
+    with moving() as session:
+        session.run(REFUSER, ENDED[name], "hashlib.it = 1", ENDED[name])
+        session.move()
+        session.move()
+        assert (session.notices, session.pinned()) == ([], ["it"])
+        assert session.run(use, use) == "'md5'"
+        assert [it[:30] for it in session.notices] == ["nbos: NB0901: variable 'it' st"]
+
+
+@pytest.mark.parametrize("rest", ["it.name", "other = it", "it = hashlib.md5()"])
+def test_a_use_after_the_statement_is_told_at_once(rest):
+    with moving() as session:
+        session.run(REFUSER, f"with Own() as it: pass\n{rest}")
+        assert any("variable 'it' stays" in it for it in session.notices)

@@ -252,7 +252,9 @@ def distrust(session: Session, name: str, where: str) -> str:
     if name in session.groups.by_member:
         session.groups.by_member[name].unsent()
     if type(value) is not Placeholder:
-        session.announced.add(f"{name}\0{BOOK.pin(value, name, why).id}")
+        mark = f"{name}\0{BOOK.pin(value, name, why).id}"
+        if session.bindings.matters(name):
+            session.announced.add(mark)
     return f"NB0905: variable '{name}' would be wrong on another host, and stays on {BOOK.host or 'this one'}: {where}"
 
 

@@ -25,7 +25,7 @@ from nbos_kernel.graph.plain import Plain
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.static import DYNAMIC, Plan
 from nbos_kernel.graph.work import KEY
-from nbos_kernel.internal.graph import touches, unnamed
+from nbos_kernel.internal.graph import pin_list, touches, unnamed
 from nbos_kernel.internal.graph.constants import CONSTANTS
 from nbos_kernel.internal.kinds.identities import IDENTITIES
 from nbos_kernel.internal.objects.plugins import PLUGINS
@@ -33,7 +33,6 @@ from nbos_kernel.internal.settings.held_code import Held
 from nbos_kernel.internal.settings.set_ups import libraries_of_magics
 from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.kind import Kind
-from nbos_kernel.objects.pins import BOOK, is_absent
 from nbos_kernel.packages import environment
 from nbos_kernel.settings import collector, history
 from nbos_kernel.settings.places import CALLBACKS, Scope
@@ -146,6 +145,7 @@ class Capture:
         names = session.groups.by_member if self._everything() else {*self._plan.names, *hot}
         self._before |= session.groups.closure(names, reads, () if self._everything() else self._plan.attributes)
         self._before_reads |= reads
+        session.bindings.note_uses(self._plan, reads)
         if not self._plan.everything and not reads.isdisjoint(DYNAMIC):
             self._plan.everything = True
             self._before |= session.groups.closure(list(session.groups.by_member), reads)
@@ -564,27 +564,9 @@ class Capture:
         delta.add(key, [], rank, pack(payload, [chunks.put(buffer) for buffer in payload.buffers], chunks))
 
     def _pinned(self) -> list[dict[str, Any]]:
-        """Everything that is pinned now; what is new is named on the cell's stderr, but for histories of tensors, which are normal."""
-        entries = self._session.libraries.pinned()
-        fresh = []
-        for group in self._session.groups.with_pins.values():
-            for name, pin in group.pinned_names:
-                if history.OUTPUT_NAME.match(name) or name in entries:
-                    continue
-                if pin.kind == "autograd" and BOOK.owned(pin.id) is None and not BOOK.is_alive_elsewhere(name):
-                    continue  # no cell can be sent to it, and its variable is whole
-                entries[name] = BOOK.entry(name, pin)
-                mark = f"{name}\0{pin.id}"
-                if mark not in self._session.announced and self._session.bindings.matters(name):
-                    self._session.announced.add(mark)
-                    fresh.append(entries[name])
-        for name, received in BOOK.received():
-            if is_absent(self._session.namespace.get(name)):
-                entries.setdefault(name, received)
-        for entry in fresh:
-            if entry["home"] is None and entry["kind"] != "autograd":
-                _warn(f"NB0901: variable '{entry['name']}' stays on this host: its {entry['type']} cannot be replicated ({entry['why']})")
-        return [entries[name] for name in sorted(entries)]
+        entries, notices = pin_list.of(self._session)
+        _warn(*notices)
+        return entries
 
 
 def _no_check() -> None:

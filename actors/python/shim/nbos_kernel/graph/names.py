@@ -14,6 +14,7 @@ from operator import ne
 from typing import Any
 
 from nbos_kernel.compat.torch import is_of_compiler
+from nbos_kernel.graph.static import Plan
 from nbos_kernel.internal.settings.odd_names import is_odd
 from nbos_kernel.objects.classify import defines, is_notebook_class
 from nbos_kernel.objects.pins import is_absent
@@ -43,6 +44,7 @@ class Bindings:
         self._current: set[str] = set()
         # Names that the next look examines even if their values are the same.
         self._doubtful: set[str] = set()
+        self._leftovers: set[str] = set()
 
     def ready(self) -> None:
         """The kernel serves: what IPython holds now is the kernel's own."""
@@ -100,8 +102,14 @@ class Bindings:
             if name not in self._ids:
                 self._passed[name] = self._namespace[name]
 
+    def note_uses(self, plan: Plan, reads: set[str]) -> None:
+        """The running cell can call functions with these `reads`."""
+        self._leftovers = (self._leftovers - (plan.names - plan.attributes) - reads) | plan.leftovers
+
     def matters(self, name: str) -> bool:
-        """Whether the user is to hear that this variable is pinned: not of a library's private name, nor of a file that is closed."""
+        """Whether the user is to hear that this variable is pinned: not of a leftover, a library's private name or a closed file."""
+        if name in self._leftovers:
+            return False
         if name.startswith("__") and not any(name in cell for cell in self._shell.history_manager.input_hist_raw):
             return False
         value = self._namespace.get(name)

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from types import CodeType
 from typing import Any
 
+from nbos_kernel.internal.graph import leftovers
 from nbos_kernel.internal.objects import parsing
 from nbos_kernel.objects.bytecode import BY_DATA, code_names, code_stores, code_variables
 
@@ -49,6 +50,7 @@ class Plan:
     codes: list[CodeType] = field(default_factory=list)
     # These of the names stand only after a dot.
     attributes: set[str] = field(default_factory=set)
+    leftovers: set[str] = field(default_factory=set)
 
 
 def analyse(nodes: list[ast.stmt], transform: Any, plan: Plan) -> None:
@@ -61,6 +63,7 @@ def analyse(nodes: list[ast.stmt], transform: Any, plan: Plan) -> None:
     plan.names |= names
     plan.attributes = plan.names - variables
     plan.codes.append(code)
+    plan.leftovers = (plan.leftovers - names) | leftovers.among(nodes)
     code_stores(code, plan.stores)
     if not names.isdisjoint(_BY_TEXT):
         _code_texts(code, plan.texts)
