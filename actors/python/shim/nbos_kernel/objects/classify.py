@@ -137,12 +137,20 @@ def is_notebook_class(cls: type) -> bool:
             return False
     except Exception:  # noqa: BLE001 - a metaclass may refuse anything
         return True
+    if _is_made_by_compiled_code(cls):
+        return False
     if cls.__module__ in cloudpickle.PICKLE_BY_VALUE_MODULES or cloudpickle.is_made_late(cls):
         return True
     if exports.find(cls, cls.__module__) is not None:
         return False
     # A library may show it under another name than its own.
     return cls.__module__ == "__main__" or not any(value is cls for value in list(getattr(home, "__dict__", {}).values()))
+
+
+def _is_made_by_compiled_code(cls: type) -> bool:
+    """Its module may have no file, as that of SWIG's pointers. A class statement never gives a class compiled methods of its own."""
+    methods = types.WrapperDescriptorType, types.MethodDescriptorType
+    return any(type(it) in methods and it.__objclass__ is cls for it in list(vars(cls).values()))
 
 
 def is_loose(names: dict[str, Any]) -> bool:
