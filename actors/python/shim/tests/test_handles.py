@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from beside import CRASH, MOVE, check_beside_plain, with_library
+from beside import with_library
 from moving import moving
 
 # SWIG makes the class of its pointers in this way, in a module without a file.
@@ -26,14 +26,57 @@ class Bare:
 class Sum(Bare):
     def __getstate__(self): return {'this': self.add(0)}
     def __setstate__(self, state): self.__init__(); self.add(state['this'])
+
+_libc = c.CDLL(None); _libc.calloc.restype = c.c_size_t
+_table = (c.c_long * 99999).from_address(_libc.calloc(99999, 8))
+
+class ByAddress(Sum):
+    def __init__(self): self.at = _libc.calloc(1, 8)
+    def add(self, number):
+        memory = c.c_long.from_address(self.at)
+        memory.value += number
+        return memory.value
+
+class ByIndex(ByAddress):
+    def __init__(self): self.index = _table[0] = _table[0] + 1
+    at = property(lambda self: c.addressof(_table) + 8 * self.index)
+
+class ByCall(ByIndex):
+    def __reduce__(self): return ByCall, (), self.__getstate__()
+
+class Late(ByAddress):
+    def __init__(self): self.version, self.at = 1, None
+    def add(self, number):
+        self.at = self.at or (number and _libc.calloc(1, 8)) or None
+        return super().add(number) if self.at else 0
+    def __getstate__(self): return {'this': self.add(0), 'version': self.version}
 """
+CLASSES = "(lib.Sum, lib.ByAddress, lib.ByIndex, lib.ByCall, lib.Late)"
 
 
 @pytest.mark.parametrize("neighbours", [0, 100, 900, 5000])
 def test_a_change_behind_a_handle_is_safe_at_the_reply(tmp_path, neighbours):
-    made = f"class A: pass\nstore = A(); store.sum = lib.Sum(); store.rest = [A() for _ in range({neighbours})]"
-    read = "store.sum.add(0)"
-    check_beside_plain([with_library(tmp_path, LIBRARY), made, read, read, "store.sum.add(5)", CRASH, read, MOVE, read])
+    """Each wrapper is in a group of its own, whose seal no other one breaks."""
+    made = f"class A: pass\na, b, c, d, e = ([cls(), *(A() for _ in range({neighbours}))] for cls in {CLASSES})"
+    read, change = (f"[it[0].add({number}) for it in (a, b, c, d, e)]" for number in (0, 5))
+    with moving() as session:
+        session.run(with_library(tmp_path, LIBRARY), made)
+        for total in 10, 20:
+            session.run(read, read, change, read, read, change)
+            session.crash()
+            assert session.run(read) == str([total] * 5)
+            session.move()
+        assert session.pinned() == []
+
+
+@pytest.mark.parametrize("cls", ["Sum", "ByAddress", "ByIndex"])
+def test_a_change_among_many_wrappers_is_safe_in_a_process_that_has_only_loaded_them(tmp_path, cls):
+    with moving() as session:
+        session.run(with_library(tmp_path, LIBRARY), f"many = [lib.{cls}() for _ in range(2000)]")
+        for _ in range(2):
+            session.run("many[1500].add(5)")
+            session.crash()
+        assert session.run("many[1500].add(0)") == "10"
 
 
 def test_a_wrapper_without_hooks_is_pinned_at_once(tmp_path):

@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 from nbos_kernel.compat import cloudpickle
 from nbos_kernel.internal.graph.facts import Facts as Facts
 from nbos_kernel.internal.graph.facts import OwnRef
-from nbos_kernel.internal.kinds import class_data, crowds, parts, private_globals, queues
+from nbos_kernel.internal.kinds import class_data, crowds, handles, parts, private_globals, queues
 from nbos_kernel.internal.kinds.identities import IDENTITIES
 from nbos_kernel.internal.objects import folding, scanner
 from nbos_kernel.internal.objects.heap import Found, Scan, is_base
@@ -363,6 +363,7 @@ class Walker:
                 if cls not in has_destructor:
                     has_destructor[cls] = speaks_at_its_end(cls)
                     self.has_class(cls)
+                    handles.note(obj)
                     facts.speaks |= has_destructor[cls]
                     facts.has_sets |= issubclass(cls, (set, frozenset))
                 if has_destructor[cls]:

@@ -11,6 +11,7 @@ import gc
 import operator
 import pickle
 import weakref
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from itertools import chain
@@ -52,6 +53,8 @@ _ROUNDS = 200
 _STRIDES, _PARTS_A_STRIDE = 8, 4096
 _HASHED = frozenset({str, int, bool, type(None), CodeType, GetSetDescriptorType, MemberDescriptorType})
 _HOLDERS = frozenset({tuple, dict, CellType, property, staticmethod, classmethod})
+# After so many refusals of a compiled class, its other pinned objects are not asked again, and share their walks.
+_REFUSALS, _IN_A_WALK = 16, 64
 # The scanner is faster for more references than these.
 _SMALL = 4000
 _LABELS = operator.attrgetter("__name__", "__qualname__")
@@ -225,7 +228,8 @@ def _sign(
     how = rules(describer.layout, codec.singletons, [*codec.by_name, *named], describer.after_stride)
     if type(describer).layout is _Describer.layout:
         # Each figure has the same hundred classes.
-        how[0] = codec.singletons.of_libraries.setdefault(_Describer, _Layouts(codec.singletons)).__getitem__
+        key = _Describer, len(layouts.WITH_HANDLES)
+        how[0] = codec.singletons.of_libraries.setdefault(key, _Layouts(codec.singletons)).__getitem__
     # Only its reference count shows that an object is still private to a segment.
     counts = any(segment.ids for cut in facts.cuts.values() for segment in cut.segments)
     try:
@@ -310,6 +314,19 @@ class _WithPins(_Describer):
         self._pinned_classes = {id(BOOK.class_of(it)) for it in unmet}
         self._walker = Walker(session.namespace, session.codec.by_name, session.codec.singletons, {}, check=_give_up)
         self._walker.ends = group.travelling or ()
+        self._refusals, self._unasked = Counter[type](), list[Any]()
+
+    def __call__(self, hidden: list[Any]) -> list[Any]:
+        found = super().__call__(hidden)
+        if unasked := [self._unasked[at : at + _IN_A_WALK] for at in range(0, len(self._unasked), _IN_A_WALK)]:
+            found[0], self._unasked = (found[0], [self._below(tuple(it)) for it in unasked]), []
+        return found
+
+    def describe(self, obj: Any) -> Any:
+        if self._refusals.get(type(obj), 0) < _REFUSALS or id(obj) not in self._owned:
+            return super().describe(obj)
+        self._unasked.append(obj)
+        return self._meet(obj)
 
     def layout(self, cls: Any) -> layouts.Layout:
         """A hook may read the state of a pinned object, which the scanner cannot see."""
@@ -318,12 +335,19 @@ class _WithPins(_Describer):
         return layouts.Layout(layouts.Sort.OTHER) if has_hook or id(cls) in self._pinned_classes else layout
 
     def pin(self, obj: Any, why: str) -> Any:
+        cls: Any = type(obj)
+        self._refusals[cls] += known(cls).reduce is None and not layouts.is_only_attributes(cls)
+        return rebuild.pinned, (self._meet(obj), self._below(obj))
+
+    def _meet(self, obj: Any) -> str:
         if id(obj) not in self._owned or (old := self._unmet.pop(self._owned[id(obj)].id, None)) is None:
             raise scanner.Refused
-        below = self._walker.place(old.id, obj)
-        names = [sorted(it) for it in (below.reads, below.classes, below.uses)]
         # The book holds the object again, as after any look.
-        return rebuild.pinned, (BOOK.pin(obj, old.name, old.why).id, below.tokens, names)
+        return BOOK.pin(obj, old.name, old.why).id
+
+    def _below(self, obj: Any) -> tuple[Any, ...]:
+        below = self._walker.place(str(len(self._walker.facts)), obj)
+        return below.tokens, *map(sorted, (below.reads, below.classes, below.uses))
 
 
 def _give_up() -> None:

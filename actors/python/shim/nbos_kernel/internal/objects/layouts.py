@@ -48,6 +48,8 @@ Describer = Callable[[Any], Any] | tuple[Any, ...] | None
 IN_THIS_SCAN: dict[int, Any] = {}
 # The `state` of these classes is so much quicker than their pickle that one instance is worth a seal.
 WORTH_A_SEAL: set[type] = set()
+# ``handles`` has found these classes. Only their hooks show all that their instances hold.
+WITH_HANDLES: set[type] = set()
 # Each class that ``crowds`` has tried, and whether the scanner may leave out its hooks and its constructor.
 _TRIED: weakref.WeakKeyDictionary[type, bool] = weakref.WeakKeyDictionary()
 
@@ -148,7 +150,7 @@ def to_sign(cls: Any) -> Layout:
         return Layout(Sort.CONSTANT, function=fields)
     if isinstance(kind := getattr(known(cls).state, "__self__", None), SignedByAttributes) and kind.are_attributes_enough(cls):
         return _by_size(cls)._replace(function=kind.unsigned)
-    return _ARRAY if _is_array(cls) else _in_memory(cls)
+    return _ARRAY if _is_array(cls) else _OTHER if cls in WITH_HANDLES else _in_memory(cls)
 
 
 def is_collected(cls: type) -> bool:
@@ -257,7 +259,9 @@ def _is_interned(cls: Any) -> bool:
 
 def needs_trial(cls: Any) -> bool:
     """Whether only Python code of a library keeps its instances from being nodes."""
-    if likely_sort(cls) or cls in _TRIED or issubclass(cls, enum.Enum) or known(cls).forms_islands or known(cls).reach:
+    if likely_sort(cls) or cls in _TRIED or cls in WITH_HANDLES or issubclass(cls, enum.Enum):
+        return False
+    if known(cls).forms_islands or known(cls).reach:
         return False
     code = (vars(it)[name] for it in cls.__mro__ if it not in _SORTS for name in vars(it).keys() & {*_HOOKS, *_MAKERS, "__setattr__"})
     is_python = all(type(it) in (FunctionType, staticmethod) or getattr(it, "__objclass__", None) in _SORTS for it in code)
