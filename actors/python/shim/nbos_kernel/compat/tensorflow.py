@@ -18,8 +18,8 @@ LIBRARY = Library(
         "tensorflow.python.eager.polymorphic_function.polymorphic_function": """Function._generate_scoped_tracing_options
             Function._get_key_for_call_stats function_cache.FunctionCache._primary tracing_compilation._set_arg_keywords""",
     },
-    unchecked="""_attrs _created_variables _default_value _function_cache _handle_data _key_for_call_stats _numpy _ref _rng _seed _tape
-        _tensors _unique_id _weak_variables _physical_devices _server_def _virtual_device_map _visible_device_list""",
+    unchecked="""_attrs _created_variables _default_value _function_cache _handle_data _id _key_for_call_stats _numpy _ref _rng _seed
+        _tape _tensors _unique_id _weak_variables _physical_devices _server_def _virtual_device_map _visible_device_list""",
     files="kinds/tensorflow.py kinds/tensorflow_data.py kinds/tensorflow_functions.py",
 )
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import gc
 import pickle
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 import numpy
@@ -45,6 +46,12 @@ class Tensor(Recent):
         make, how, arrays = found
         parts = [(it.dtype, it.shape, it.ravel().tolist() if it.dtype == object else pickle.PickleBuffer(_bytes(it))) for it in arrays]
         return on_device, (tensor.device, make, how, *parts), _added(tensor) or None
+
+    def state(self, tensor: Any, digest: Callable[[Any], bytes]) -> Any:
+        """Only the memory of the processor can be shared with other libraries, and so change."""
+        if vars(tensor) or tensor._handle_data is not None or not (dtype := tensor.dtype).is_numpy_compatible or dtype is tf.string:
+            return None
+        return tensor._id, "CPU" in tensor.backing_device and digest(_bytes(_array(tensor)).data)
 
     def digest(self, tensor: Any) -> Found:
         arrays = (_content(tensor) or ([],))[-1]

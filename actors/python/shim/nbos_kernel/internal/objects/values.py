@@ -92,8 +92,10 @@ def _by_classes(values: list[Any]) -> Any:
     if not scalars:
         return values
     classes.update((it, number) for number, it in enumerate(scalars, 1))
-    order = bytes(map(classes.__getitem__, map(type, values)))
-    columns: list[Any] = [[it for it, at in zip(values, order) if at == number] for number in range(len(scalars) + 1)]
+    order = bytes(map(classes.__getitem__, map(type, values))) if len(classes) > 1 else b"\1" * len(values)
+    columns: list[Any] = [[], values]
+    if len(classes) > 1:
+        columns = [[it for it, at in zip(values, order) if at == number] for number in range(len(scalars) + 1)]
     for number, cls in enumerate(scalars, 1):
         if cls is _DATE:
             columns[number] = Call(map, cls.fromordinal, list(map(cls.toordinal, columns[number])))
