@@ -114,6 +114,7 @@ bench:
 # measures real sessions beside jupyter_server and the machine's limits, in a release build; writes docs/internals/results/state.md
 bench-state *parts:
     .ci/python --for-scenarios
+    .ci/python --environments survey
     cargo build --release -p nbos
     target/python-suites/bin/python -B integration/benches/sessions/state.py target/release/nbos target/python-libraries/bin/python {{parts}}
 

@@ -59,6 +59,23 @@ COLLECTIONS = {
     ),
     "800 arrays of 50 kB": ("patches = [np.random.rand(80, 80) for _ in range(800)]", ("del patches[300]",)),
 }
+# The same for objects whose state is in compiled code. These need the survey's libraries.
+COMPILED = {
+    "a pipeline of spaCy with 20,000 vectors for 500,000 words": (
+        "import spacy; nlp = spacy.blank('en'); keys = [nlp.vocab.strings.add(f'w{n}') for n in range(500_000)]\n"
+        "nlp.vocab.vectors = table = spacy.vectors.Vectors(data=np.random.rand(20_000, 300).astype('f4'))\n"
+        "table.key2row.update((it, it % 20_000) for it in keys); del keys, table",
+        ("nlp.pipe_names", "doc = nlp(f'w{np.random.randint(500_000)} is new')"),
+    ),
+    "5,000 documents of spaCy": (
+        "import spacy; docs = list(spacy.blank('en').pipe(f'w{n} ' * 30 for n in range(5000)))",
+        ("len(docs[7])", "docs[7].sentiment += 1"),
+    ),
+    "an index of faiss with 100 MB": (
+        "import faiss; index = faiss.IndexFlatL2(250); index.add(np.random.rand(100_000, 250))",
+        ("index.ntotal", "index.add(np.random.rand(1, 250))"),
+    ),
+}
 FIGURES = ("df[0].plot()", "df.hist()", "df[0].plot.bar()")
 PARTICLES = """
 class Particle:
@@ -216,8 +233,14 @@ class Bench:
         self.row("Results", "a slice and a shuffle of the list: more than on the plain server", f"{1000 * (shared - alone):.0f} ms", "", "")
         self.looks(kernels, RECORD_CELLS, 100)
 
-    def collections(self) -> None:
-        for name, (making, cells) in COLLECTIONS.items():
+    def compiled(self) -> None:
+        python = ROOT / "target/python-survey/bin/python"
+        with tempfile.TemporaryDirectory(dir=ROOT / "target") as folder, jupyter(python, Path(folder, "plain")) as plain:
+            with cluster(Path(self.nbos.command[0]), python, Path(folder, "nbos")) as own:
+                Bench(plain, own, python, self.rows).collections(COMPILED)
+
+    def collections(self, cases: dict[str, tuple[str, tuple[str, ...]]] = COLLECTIONS) -> None:
+        for name, (making, cells) in cases.items():
             kernels = self.both("import time, numpy as np, pandas as pd; from sklearn.ensemble import RandomForestRegressor")
             kernels[0].run(making)
             capture = wait_for_reply(kernels[1], f"{making}; print(time.time())")
@@ -346,6 +369,7 @@ PARTS: dict[str, tuple[str, Callable[[Bench], None]]] = {
     "arrays": ("4 GiB of arrays", Bench.arrays),
     "records": ("A million records in three lists", Bench.records),
     "collections": ("Many objects of libraries", Bench.collections),
+    "compiled": ("Large objects of compiled code", Bench.compiled),
     "figures": ("Figures", Bench.figures),
     "loops": ("The user's own code", Bench.loops),
     "background": ("The user's own code beside work of nbos", Bench.background),
