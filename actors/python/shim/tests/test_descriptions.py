@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import collections
+import operator
 import random
 
 import pytest
 from test_check import checked, rest, unchecked
 
+from nbos_kernel.internal.audit import comparison
 from nbos_kernel.internal.audit.description import Describer
 
 LONG = 300_000
@@ -124,3 +126,15 @@ class Message:
 def test_a_large_compiled_object_is_not_printed(monkeypatch, size, shown):
     monkeypatch.setattr(Message, "size", size)
     assert described(Message()).nodes[0].below.get("<repr>") == shown
+
+
+@pytest.mark.parametrize(("copy", "is_steady", "differs"), [(1, True, False), (2, True, True), (2, False, False)])
+def test_the_hooks_of_a_compiled_class_get_a_trial_only_after_a_difference(monkeypatch, copy, is_steady, differs):
+    tried = []
+    monkeypatch.setattr(comparison, "_is_steady", lambda it: tried.append(it) or is_steady)
+    here, there = ({"x": [operator.itemgetter(number), 0]} for number in (1, copy))
+    description = Describer(here, {}, is_outline=False).describe(here, lambda: None)
+    found = comparison.Comparison(description, Describer(there, {}, is_outline=False), there).differences()
+    assert ("x" in found, len(tried)) == (differs, copy != 1)
+    there["x"][1] = 5
+    assert "x" in comparison.Comparison(description, Describer(there, {}, is_outline=False), there).differences()

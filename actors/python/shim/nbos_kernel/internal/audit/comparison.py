@@ -45,7 +45,8 @@ class Comparison:
         self._names = {number: name for name, number in reversed(self._variables.items()) if type(number) is int}
         # The copies are kept, so that no other object gets their identities.
         self._equal: dict[tuple[str | int, int], Any] = {}
-        self._steady: dict[type, bool] = {}
+        # The classes whose hooks have been read. None stands for one that has had no trial yet.
+        self._steady: dict[type, bool | None] = {}
         # The first pair of each original that must stay one object.
         self._first: dict[str | int, Pair] = {}
         self._suspects: dict[str, str] = {}
@@ -63,6 +64,8 @@ class Comparison:
             if key not in met and key not in self._equal:
                 met[key] = pair[2]
                 if (where := self._compare(pair, work)) is not None:
+                    if self._finds_unsteady(pair):
+                        return self._variable(name)
                     # Only the hook of a holder can make two objects of one.
                     starts = (pair[4], self._first.get(pair[1], pair)[4]) if self._lost_alias(pair) else (pair,)
                     suspects = (it for start in starts for it in self._classes_above(start))
@@ -107,7 +110,7 @@ class Comparison:
             return f"{path} is here the same object as {name}, and there it is not"
         below, has_caches = dict(children), _is_value(cls) or (package_of(cls) in libraries.KNOWN and package_of(cls) != "__main__")
         for step in {**node.below, **below}:
-            if step.startswith("<state ") and not self._is_steady(copy):
+            if step.startswith("<state ") and self._steady.setdefault(cls, None) is False:
                 continue
             may_differ = is_cache or (has_caches and step.startswith("._") and not _is_argument(cls, step[1:], node.below.get(step)))
             if node.below.get(step) == _UNSET:
@@ -127,16 +130,24 @@ class Comparison:
             return None if first[2] is copy else first[0]
         return name if name and copy is not self._namespace.get(name, copy) and _can_change(type(copy)) and "<" not in path else None
 
-    def _is_steady(self, copy: Any) -> bool:
-        """Whether the hooks of a compiled class say the same of equal objects. Some write addresses, or a table in any order."""
-        cls = type(copy)
-        if cls not in self._steady:
-            self._steady[cls] = True
-            with suppress(Exception):
-                both = copy, pickle.loads(pickle.dumps(copy))
-                one, other = (Describer({"": it}, {}, is_outline=False).describe([""], lambda: None) for it in both)
-                self._steady[cls] = one == other
-        return self._steady[cls]
+    def _finds_unsteady(self, pair: Pair | None) -> bool:
+        """Tries the classes above a difference. Only these need a trial, which pickles all that their objects lead to."""
+        while pair is not None:
+            if self._steady.get(cls := type(pair[2]), True) is None:
+                self._steady[cls] = _is_steady(pair[2])
+                if not self._steady[cls]:
+                    return True
+            pair = pair[4]
+        return False
+
+
+def _is_steady(copy: Any) -> bool:
+    """Whether the hooks of a compiled class say the same of equal objects. Some write addresses, or a table in any order."""
+    with suppress(Exception):
+        both = copy, pickle.loads(pickle.dumps(copy))
+        one, other = (Describer({"": it}, {}, is_outline=False).describe([""], lambda: None) for it in both)
+        return one == other
+    return True
 
 
 def _is_unique(copy: Any) -> bool:
