@@ -47,9 +47,9 @@ x, y, step = jnp.ones(99_000), jnp.zeros(99_000), jax.jit(lambda it: it + 1, don
 
 def test_each_change_of_an_index_of_faiss_is_safe_at_the_reply():
     made = """import faiss, numpy as np, types
-rows = np.random.default_rng(0).random((400, 16), 'f4'); flat = faiss.IndexFlatL2(16); bits = faiss.IndexBinaryFlat(16)
+rows = np.random.default_rng(0).random((400, 16), 'f4'); flat = faiss.IndexFlatL2(16)
 store = types.SimpleNamespace(index=faiss.index_factory(16, 'IVF4,Flat'), rest=[types.SimpleNamespace() for _ in range(900)])
 store.index.train(rows)"""
-    asked = "flat.ntotal, bits.ntotal, store.index.nprobe, store.index.search(rows[:1], 3)[1]"
-    changes = "flat.add(rows); bits.add(np.ones((3, 2), 'u1')); store.index.add(rows)", "store.index.nprobe = 3"
+    asked = "flat.ntotal, store.index.nprobe, store.index.search(rows[:1], 3)[1]"
+    changes = "flat.add(rows); store.index.add(rows)", "store.index.nprobe = 3"
     check_beside_plain([made, asked, asked, changes[0], CRASH, asked, asked, changes[1], CRASH, asked, MOVE, asked])

@@ -16,7 +16,7 @@ _BLOCK = 256 << 10
 
 
 class Index(Kind):
-    types = (faiss.Index, faiss.IndexBinary)
+    types = (faiss.Index,)
 
     def children(self, index: Any) -> Any:
         return _attributes(index).values()
@@ -28,9 +28,8 @@ class Index(Kind):
             content.update(block)
             return len(block)
 
-        serialise = faiss.write_index if isinstance(index, faiss.Index) else faiss.write_index_binary
         try:
-            serialise(index, faiss.PyCallbackIOWriter(write, _BLOCK))
+            faiss.write_index(index, faiss.PyCallbackIOWriter(write, _BLOCK))
         except RuntimeError:
             return None  # the hook fails too, as for an index on a GPU
         return content.digest(), _attributes(index)
@@ -40,4 +39,4 @@ def _attributes(index: Any) -> dict[str, Any]:
     return {name: it for name, it in vars(index).items() if name != "this"}
 
 
-WORTH_A_SEAL.update(it for it in vars(faiss).values() if isinstance(it, type) and issubclass(it, Index.types))
+WORTH_A_SEAL.update(it for it in vars(faiss).values() if isinstance(it, type) and issubclass(it, faiss.Index))
