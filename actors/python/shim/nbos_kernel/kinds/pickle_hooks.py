@@ -117,7 +117,7 @@ def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
     missing = {name: attributes[name] for name in others if not _is_given(name, attributes, state, given)}
     if is_bare and not missing:
         return reduced
-    computed = _computed(type(obj), make)
+    computed = computed_at_load(type(obj), make)
     left_out = {name: value for name, value in missing.items() if name not in computed and not is_derived(name)}
     left_out = {name: value for name, value in left_out.items() if type(value) is not dict or not is_by_address(value)}
     if native and (left_out or any(id(attributes[name]) in given for name in native)):
@@ -258,7 +258,7 @@ def resets(cls: type) -> bool:
     return False
 
 
-def _computed(cls: Any, make: Any) -> frozenset[str]:
+def computed_at_load(cls: Any, make: Any) -> frozenset[str]:
     return _computed_by(cls, ("__setstate__",) if make in BARE else ("__setstate__", "__new__", "__init__"))
 
 

@@ -29,13 +29,15 @@ def note(obj: Any) -> None:
         numbers = {name: it for name, it in instances.all_attributes(obj).items() if type(it) is int and not pickle_hooks.is_derived(name)}
         if numbers and cls not in layouts.WITH_HANDLES and (cls, *numbers) not in _TRIED:
             _TRIED.add((cls, *numbers))
-            if _leaves_out(numbers, by_type(obj) if by_type else hook_calls.reduce_value(obj)):
+            if _replaces(cls, numbers, by_type(obj) if by_type else hook_calls.reduce_value(obj)):
                 layouts.WITH_HANDLES.add(cls)
 
 
-def _leaves_out(numbers: dict[str, int], answer: Any) -> bool:
+def _replaces(cls: type, numbers: dict[str, int], answer: Any) -> bool:
     arguments, state = answer[1], answer[2] if len(answer) > 2 else None
     tables = [it for it in (state if type(state) is tuple else (state,)) if type(it) is dict]
     # Small numbers are often equal by chance, so a table counts only by its names.
     unnamed = {it for it in pickle_hooks.contents((arguments, None if tables else state), 4) if type(it) is int}
-    return any(it not in unnamed and not any(table.get(name) is it for table in tables) for name, it in numbers.items())
+    missing = {name for name, it in numbers.items() if it not in unnamed and not any(table.get(name) is it for table in tables)}
+    # A number that is merely left out travels beside the answer.
+    return bool(missing) and not missing.isdisjoint(pickle_hooks.computed_at_load(cls, answer[0]).union(*tables))
