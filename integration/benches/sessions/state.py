@@ -60,7 +60,7 @@ COLLECTIONS = {
     "800 arrays of 50 kB": ("patches = [np.random.rand(80, 80) for _ in range(800)]", ("del patches[300]",)),
 }
 # The same for objects whose state is in compiled code. These need the survey's libraries.
-COMPILED = {
+COMPILED: dict[str, tuple[str, tuple[str, ...]]] = {
     "a pipeline of spaCy with 20,000 vectors for 500,000 words": (
         "import spacy; nlp = spacy.blank('en'); keys = [nlp.vocab.strings.add(f'w{n}') for n in range(500_000)]\n"
         "nlp.vocab.vectors = table = spacy.vectors.Vectors(data=np.random.rand(20_000, 300).astype('f4'))\n"
