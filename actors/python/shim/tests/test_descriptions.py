@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import collections
-import operator
 import random
 
 import pytest
@@ -132,7 +131,7 @@ def test_a_large_compiled_object_is_not_printed(monkeypatch, size, shown):
 def test_the_hooks_of_a_compiled_class_get_a_trial_only_after_a_difference(monkeypatch, copy, is_steady, differs):
     tried = []
     monkeypatch.setattr(comparison, "_is_steady", lambda it: tried.append(it) or is_steady)
-    here, there = ({"x": [operator.itemgetter(number), 0]} for number in (1, copy))
+    here, there = ({"x": [enumerate([0], number), 0]} for number in (1, copy))
     description = Describer(here, {}, is_outline=False).describe(here, lambda: None)
     found = comparison.Comparison(description, Describer(there, {}, is_outline=False), there).differences()
     assert ("x" in found, len(tried)) == (differs, copy != 1)
