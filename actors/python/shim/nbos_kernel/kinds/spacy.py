@@ -263,7 +263,7 @@ class Phrases(_Made):
         return span_group, x._doc_ref(), tuple(map(_reader(Phrase.fields[:7]), x))
 
 
-# What payloads call.
+# Payloads call these functions.
 
 
 @stored("spacy.set_fields")
