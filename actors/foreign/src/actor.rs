@@ -190,7 +190,9 @@ impl Actor for Replica {
     async fn post_stop(&self, _: ActorRef<Message>, state: &mut State) -> Result<(), ActorProcessingErr> {
         let path = replica_path(state.arguments.identity.kernel);
         state.arguments.services.host.mesh.unregister(&path);
-        state.process = None;
+        if let Some(process) = state.exit() {
+            nbos_supervision::spawn(process.ended());
+        }
         Ok(())
     }
 }

@@ -5,14 +5,14 @@ mod loops;
 mod renames;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Once, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use nbos_consensus::{GroupId, ReplicaId};
 use nbos_control::ControlHandle;
 use nbos_foreign::Keeper;
-use nbos_kernel::internal::{Assignment, start_replica};
+use nbos_kernel::internal::{Assignment, Departure, start_replica};
 use nbos_kernel::{HostServices, ReplicaHandle};
 use nbos_mesh::{Delivery, Responder};
 use nbos_protocol::internal::{Coded, Specification};
@@ -67,6 +67,8 @@ pub struct State {
     specs: BTreeMap<KernelId, Arc<Specification>>,
     /// Replicas whose last start has failed; the tree says why.
     not_started: Vec<KernelId>,
+    /// The replicas that are about to stop. Each value is set when the process has ended.
+    exits: BTreeMap<KernelId, Arc<OnceLock<()>>>,
     foreign: Keeper,
     /// Attempts in a row that have failed, and when the attempt that is ordered is due.
     retry: (u32, Option<Instant>),
@@ -122,6 +124,7 @@ impl Actor for Host {
             directories: BTreeMap::new(),
             specs: BTreeMap::new(),
             not_started: Vec::new(),
+            exits: BTreeMap::new(),
             retry: (0, None),
         })
     }
@@ -180,6 +183,17 @@ impl State {
             self.arguments.tree.forget(&self.path_of(kernel));
         }
         for change in plan(&view, self.arguments.services.mesh.local(), &self.running) {
+            let waits = match &change {
+                Change::Stop { kernel, .. } if view.kernels.contains_key(kernel) => {
+                    !self.has_exited(*kernel, Departure::HostLeaves)
+                }
+                Change::Stop { kernel, .. } => !self.has_exited(*kernel, Departure::KernelDeleted),
+                Change::Start(assignment) => self.exits.contains_key(&assignment.kernel),
+                Change::Members { .. } => false,
+            };
+            if waits {
+                continue;
+            }
             let stops = matches!(change, Change::Stop { .. });
             failed |= self.carry_out(change).await.is_err();
             if stops {
@@ -197,6 +211,24 @@ impl State {
         }
     }
 
+    /// Lets the process of a replica end by itself, while the host goes on with other kernels.
+    fn has_exited(&mut self, kernel: KernelId, departure: Departure) -> bool {
+        let Some(replica) = self.replica(kernel) else {
+            return true;
+        };
+        let exit = self.exits.entry(kernel).or_insert_with(|| {
+            let (exit, myself) = (Arc::new(OnceLock::new()), self.myself.clone());
+            let done = Arc::clone(&exit);
+            self.myself.spawn_task(async move {
+                replica.exit(departure).await;
+                let _ = done.set(());
+                let _ = myself.cast(Message::Reconcile);
+            });
+            exit
+        });
+        exit.get().is_some()
+    }
+
     async fn carry_out(&mut self, change: Change) -> Result<(), ()> {
         if let Change::Start(assignment) = &change {
             let Assignment { kernel, spec, .. } = &**assignment;
@@ -207,6 +239,7 @@ impl State {
             Change::Start(identity) => self.start(*identity).await,
             Change::Stop { kernel, replica } => {
                 self.running.remove(&kernel);
+                self.exits.remove(&kernel);
                 if self.hibernating.remove(&kernel).is_some() {
                     self.arguments.tree.forget(&self.path_of(kernel));
                 }

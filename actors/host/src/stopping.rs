@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use nbos_control::internal::LongCells;
 use nbos_control::{ControlHandle, ControlState, Duty, LiveRules};
+use nbos_kernel::internal::Departure;
 use nbos_kernel::{PlannedStop, ReplicaHandle};
 use nbos_mesh::NodeName;
 use nbos_protocol::KernelId;
@@ -72,6 +73,9 @@ impl PlannedStops {
         if tokio::time::timeout(plan.within(), waiting).await.is_err() {
             tracing::warn!("cells have not ended in time, the node stops all the same");
         }
+        let state = self.control.view();
+        let replicas = placed(&state, &self.host).filter_map(|record| self.replica(record.id));
+        join_all(replicas.map(async |replica| replica.exit(Departure::HostLeaves).await)).await;
     }
 
     /// Follows drains, pauses and the list of witnesses for as long as the node runs. A host that scaling has added is emptied without cutting a cell, because scaling

@@ -22,5 +22,5 @@ pub use replica::{Holder, Holders, HostServices, KernelLimits, ReplicaHandle, Sl
 pub mod internal {
     pub mod fuzz;
 
-    pub use crate::replica::{Assignment, start_replica};
+    pub use crate::replica::{Assignment, Departure, start_replica};
 }

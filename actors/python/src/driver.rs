@@ -6,7 +6,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use nbos_protocol::internal::set_meta;
 use nbos_protocol::{Channel, JupyterMessage};
+use serde::Serialize;
+use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 use zeromq::{DealerSocket, SocketRecv, SocketSend, SubSocket, ZmqMessage};
@@ -17,7 +20,7 @@ use crate::guard_handle::Guard;
 use crate::process::{Process, Remote};
 use crate::process_dir::ProcessDir;
 use crate::side::ShimOrder;
-use crate::sockets::{NUDGE_PREFIX, Sockets};
+use crate::sockets::{NUDGE_PREFIX, Sockets, own_request};
 use crate::wire::Signer;
 
 /// Bytes of events on their way from one child to its replica actor; beyond this the child's sockets are not read.
@@ -29,11 +32,28 @@ const MAX_WAITING: usize = 1_024;
 /// From the end of a process's sockets to the news of its own, for which Linux first has to take its memory back.
 const END_WITHIN: Duration = Duration::from_secs(2);
 
+/// A process has so long to end by itself, as under jupyter_server.
+pub const EXIT_WITHIN: Duration = Duration::from_secs(5);
+
+const EXIT_ID: &str = "exit";
+
 pub(crate) const ENDED_ON_PURPOSE: &str = "it was ended on purpose";
 
 /// Tells one process's events from those of the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChildId(pub u64);
+
+/// The part of its end that a Python process carries out (`nbos_kernel/internal/run/ending.py`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Exit {
+    /// It calls the functions of `atexit`, and all destructors.
+    Whole,
+    /// It leaves its temporary folders, because a fork or an export may need them.
+    KeepingFolders,
+    /// It closes only the objects that no other process has.
+    OfPins,
+}
 
 /// An event for the replica actor, with its share of the flow-control budget.
 pub struct Envelope {
@@ -51,6 +71,8 @@ pub struct ProcessHandle {
     stdin: mpsc::Sender<JupyterMessage>,
     pub(crate) side: mpsc::Sender<ShimOrder>,
     killed: CancellationToken,
+    exiting: CancellationToken,
+    gone: CancellationToken,
     remote: Arc<OnceLock<Remote>>,
 }
 
@@ -84,6 +106,21 @@ impl ProcessHandle {
         }
     }
 
+    /// Asks the process to end by itself, and kills it after [`EXIT_WITHIN`].
+    #[doc(hidden)]
+    pub fn exit(&self, exit: Exit) {
+        let mut request = own_request(EXIT_ID, "shutdown_request", &json!({"restart": false}));
+        set_meta(&mut request, "exit", json!(exit));
+        let _ = self.send(Channel::Control, request);
+        self.exiting.cancel();
+    }
+
+    /// Returns when the process has ended.
+    #[doc(hidden)]
+    pub async fn ended(self) {
+        self.gone.cancelled().await;
+    }
+
     pub fn kill(&self) {
         self.killed.cancel();
     }
@@ -107,6 +144,7 @@ pub type EventSink = Arc<dyn Fn(Envelope) + Send + Sync>;
 pub struct Driver {
     pub(crate) outlet: Outlet,
     pub(crate) killed: CancellationToken,
+    exiting: CancellationToken,
     remote: Arc<OnceLock<Remote>>,
     /// Of shell, control and stdin.
     inboxes: [mpsc::Receiver<JupyterMessage>; 3],
@@ -129,22 +167,33 @@ impl Driver {
             // Only Python processes have a side channel.
             side: mpsc::channel(1).0,
             killed: CancellationToken::new(),
+            exiting: CancellationToken::new(),
+            gone: CancellationToken::new(),
             remote: Arc::default(),
         };
         let flow = Arc::new(Semaphore::new(FLOW_BYTES));
-        let outlet = Outlet { flow, sink, id };
+        let exit_heard = CancellationToken::new();
+        let outlet = Outlet {
+            flow,
+            sink,
+            id,
+            exit_heard,
+        };
         let life = life(Self {
             outlet: outlet.clone(),
             killed: handle.killed.clone(),
+            exiting: handle.exiting.clone(),
             remote: Arc::clone(&handle.remote),
             inboxes: [to_shell, to_control, to_stdin],
         });
+        let gone = handle.gone.clone();
         // The task outlives the handle only to end and reap the process, which has a deadline.
         nbos_supervision::spawn(async move {
             let (Ok(why) | Err(why)) = AssertUnwindSafe(Box::pin(life))
                 .catch_unwind()
                 .await
                 .unwrap_or_else(|_| Err("the node's task for it panicked".to_owned()));
+            gone.cancel();
             outlet.tell(ProcessEvent::Exited { why });
         });
         handle
@@ -176,13 +225,26 @@ impl Driver {
             };
             outlet.tell(ProcessEvent::Ready { pid: remote.pid() });
             let signer = &sockets.signer;
-            tokio::select! {
-                why = outlet.pump(Channel::Shell, sockets.shell, signer, shell) => why,
-                why = outlet.pump(Channel::Control, sockets.control, signer, control) => why,
-                why = outlet.pump(Channel::Stdin, sockets.stdin, signer, stdin) => why,
-                why = outlet.pump_iopub(sockets.iopub, signer, dir, remote) => why,
-                why = beside => why,
-            }
+            let of_jupyter = async {
+                let why = tokio::select! {
+                                    why = outlet.pump(Channel::Shell, sockets.shell, signer, shell) => why,
+                                    why = outlet.pump(Channel::Control, sockets.control, signer, control) => why,
+                                    why = outlet.pump(Channel::Stdin, sockets.stdin, signer, stdin) => why,
+                                    why = outlet.pump_iopub(sockets.iopub, signer, dir, remote) => why,
+                () = outlet.exit_heard.cancelled() => ENDED_ON_PURPOSE.to_owned(),
+                                };
+                // Python closes its sockets before its last files.
+                if self.exiting.is_cancelled() {
+                    std::future::pending::<()>().await;
+                }
+                why
+            };
+            tokio::select! { why = of_jupyter => why, why = beside => why }
+        };
+        let overdue = async {
+            self.exiting.cancelled().await;
+            tokio::time::sleep(EXIT_WITHIN).await;
+            tracing::warn!(pid = remote.pid(), "process has not ended by itself in time");
         };
         let why = {
             // The end is asked for once: a zygote can tell an exit status a single time.
@@ -193,6 +255,7 @@ impl Driver {
                 status = &mut ended => dir.above_log(status),
                 why = revoked => dir.above_log(why),
                 () = self.killed.cancelled() => ENDED_ON_PURPOSE.to_owned(),
+                () = overdue => ENDED_ON_PURPOSE.to_owned(),
             }
         };
         guard.end(process).await;
@@ -206,6 +269,8 @@ pub(crate) struct Outlet {
     flow: Arc<Semaphore>,
     sink: EventSink,
     id: ChildId,
+    /// The process has answered the request to end. Its sockets are left then, or they would try to connect again.
+    exit_heard: CancellationToken,
 }
 
 impl Outlet {
@@ -269,11 +334,14 @@ impl Outlet {
 
     async fn pass(&self, channel: Channel, zmq: ZmqMessage, signer: &Signer) {
         match signer.decode(zmq) {
-            Ok(message) if message.parent_fields().msg_id.starts_with(NUDGE_PREFIX) => {}
-            Ok(message) => {
-                let bytes = message.size();
-                self.put(ProcessEvent::Message { channel, message }, bytes).await;
-            }
+            Ok(message) => match message.parent_fields().msg_id.strip_prefix(NUDGE_PREFIX) {
+                Some(EXIT_ID) if channel == Channel::Control => self.exit_heard.cancel(),
+                Some(_) => {}
+                None => {
+                    let bytes = message.size();
+                    self.put(ProcessEvent::Message { channel, message }, bytes).await;
+                }
+            },
             Err(error) => tracing::warn!(%error, channel = channel.name(), "kernel message dropped"),
         }
     }

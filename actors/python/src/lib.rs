@@ -79,7 +79,7 @@ pub mod internal {
 
     pub use crate::change::{Capture, ReportedPin, Update};
     pub use crate::child::start_python;
-    pub use crate::driver::{Envelope, EventSink, ProcessHandle};
+    pub use crate::driver::{EXIT_WITHIN, Envelope, EventSink, Exit, ProcessHandle};
     pub use crate::event::ProcessEvent;
     pub use crate::idle_class::IdleClass;
     pub use crate::largest::end_largest_kernel;

@@ -86,9 +86,13 @@ async fn dealer(file: &ConnectionFile, port: u16, identity: &str) -> Result<Deal
 }
 
 fn question(number: u32) -> JupyterMessage {
+    own_request(&number.to_string(), "kernel_info_request", &json!({}))
+}
+
+pub(crate) fn own_request(id: &str, msg_type: &str, content: &serde_json::Value) -> JupyterMessage {
     let header = json!({
-        "msg_id": format!("{NUDGE_PREFIX}{number}"), "msg_type": "kernel_info_request",
+        "msg_id": format!("{NUDGE_PREFIX}{id}"), "msg_type": msg_type,
         "session": "nbos", "username": "nbos", "date": nbos_protocol::time::iso8601(0), "version": "5.4",
     });
-    JupyterMessage::build(&header, Bytes::from_static(b"{}"), &json!({}))
+    JupyterMessage::build(&header, Bytes::from_static(b"{}"), content)
 }

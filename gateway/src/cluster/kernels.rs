@@ -22,6 +22,9 @@ pub(crate) const CELLS_WITHIN: Duration = Duration::from_secs(3);
 /// Pause between two rounds over the replicas of a kernel. Those of a new kernel are there in milliseconds, and a fail-over takes longer.
 const ROUND_PAUSE: BackOff = BackOff::from_millis(4, 50);
 
+/// A host kills the process of a deleted kernel after five seconds.
+const ENDED_WITHIN: Duration = Duration::from_secs(6);
+
 /// A kernel may take this long to answer for the first time before its silence means failing over.
 const STARTING_FOR_US: u64 = 60_000_000;
 
@@ -55,6 +58,21 @@ impl Cluster {
             Err(error) if error.has_code(ErrorCode::KernelUnknown) => Err(Error::NoSuchKernel(id.to_string())),
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// As [`Self::delete_kernel`]. On return its process has closed its files, unless its host is late.
+    pub(crate) async fn shut_down(&self, id: KernelId) -> Result<(), Error> {
+        let record = self.view().kernels.get(&id).cloned();
+        self.delete_kernel(id).await?;
+        let ended = async {
+            let mut pauses = 0;
+            while self.infos(&record).await.contains_key(&id) {
+                tokio::time::sleep(ROUND_PAUSE.pause(pauses)).await;
+                pauses += 1;
+            }
+        };
+        let _ = tokio::time::timeout(ENDED_WITHIN, ended).await;
+        Ok(())
     }
 
     /// What the replicas of these kernels say, by kernel; hosts that do not answer are left out.

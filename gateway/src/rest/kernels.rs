@@ -178,7 +178,7 @@ pub(super) async fn get(path: web::Path<String>, app: web::Data<App>) -> Result<
 
 pub(super) async fn delete(path: web::Path<String>, app: web::Data<App>) -> Result<HttpResponse, Error> {
     let record = app.cluster.kernel(&path).await?;
-    app.cluster.delete_kernel(record.id).await?;
+    app.cluster.shut_down(record.id).await?;
     tracing::info!(kernel = %record.id, "kernel deleted");
     Ok(HttpResponse::NoContent().finish())
 }

@@ -198,7 +198,7 @@ pub(super) async fn delete(path: web::Path<String>, app: web::Data<App>) -> Resu
         app.cluster.delete_session(&session.id).await?;
         return Ok(HttpResponse::NoContent().finish());
     }
-    match app.cluster.delete_kernel(session.kernel).await {
+    match app.cluster.shut_down(session.kernel).await {
         // Its sessions go with the kernel.
         Ok(()) => Ok(HttpResponse::NoContent().finish()),
         Err(Error::NoSuchKernel(kernel)) => {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use nbos_gpu::{LeaseRequest, Terms};
 use nbos_protocol::ExecutionState;
 use nbos_protocol::internal::{ErrorCode, KernelReply};
-use nbos_python::internal::ProcessEvent;
+use nbos_python::internal::{Exit, ProcessEvent, ProcessHandle};
 use nbos_python::{ChildId, Driver};
 use nbos_supervision::Status;
 
@@ -20,6 +20,7 @@ const LIVED: Duration = Duration::from_secs(5);
 
 impl State {
     pub(super) fn start(&mut self) {
+        let earlier = self.exit();
         let Arguments { identity, services, .. } = &self.arguments;
         let host = &services.host;
         self.status = ExecutionState::Starting;
@@ -64,7 +65,12 @@ impl State {
         };
         let myself = self.myself.clone();
         let sink = Arc::new(move |flow| drop(myself.cast(Message::Process(flow))));
-        let life = |driver| process::live(driver, start);
+        let life = async |driver| {
+            if let Some(earlier) = earlier {
+                earlier.ended().await;
+            }
+            Box::pin(process::live(driver, start)).await
+        };
         self.process = Some(Driver::start(ChildId(self.processes), sink, life));
         self.note(Status::Starting, None);
     }
@@ -95,9 +101,18 @@ impl State {
         }
     }
 
+    /// Asks the process to end by itself, as Jupyter does. One that does not answer yet is killed.
+    pub(super) fn exit(&mut self) -> Option<ProcessHandle> {
+        let is_up = self.status != ExecutionState::Starting;
+        if is_up && self.process.is_some() {
+            self.interrupt();
+        }
+        let process = self.process.take().filter(|_| is_up);
+        process.inspect(|process| process.exit(Exit::Whole))
+    }
+
     /// A user wants a new process.
     pub(super) fn restart(&mut self) {
-        self.process = None;
         self.notice = None;
         self.backlog.clear();
         self.failure = Some("the kernel was restarted".to_owned());

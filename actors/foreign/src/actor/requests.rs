@@ -111,7 +111,7 @@ impl State {
         KernelReply::Accepted
     }
 
-    fn interrupt(&mut self) {
+    pub(super) fn interrupt(&mut self) {
         let Some(process) = &self.process else { return };
         let by_message = installed(self.arguments.services.prefix.as_deref())
             .get(&self.arguments.identity.spec.name)

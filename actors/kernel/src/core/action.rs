@@ -77,6 +77,8 @@ pub(crate) enum Action {
     Spare(ChildCommand),
     /// The spare process is the replica's process from now on.
     PromoteSpare,
+    /// The process gets a moment to end by itself. `Kill` follows at once, and the next one starts when this one is gone.
+    Exit(nbos_python::internal::Exit),
     /// Writes into the node's log why the Python process is being ended.
     NoteKill {
         why: String,

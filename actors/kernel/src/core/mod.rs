@@ -58,6 +58,7 @@ use std::time::Duration;
 use nbos_mesh::{NodeName, Timing};
 use nbos_protocol::internal::{CodedError, KernelRequest, Specification};
 use nbos_protocol::{Channel, KernelId, Level, Membership};
+use nbos_python::internal::Exit;
 
 use crate::state::{Applied, Asker, Command, Executor, HistoryAct};
 use background::Homes;
@@ -439,6 +440,9 @@ impl Core {
             && matches!(&finished.history, Some(HistoryAct::Checkout(checkout)) if checkout.is_fresh)
         {
             self.passes.forget_finds();
+            if self.process.has_run_cell() && !self.gpus.are_held() {
+                self.step.push(Action::Exit(Exit::OfPins));
+            }
             self.process.restarted(&mut self.step);
             self.spare.end(&mut self.step);
         }
@@ -446,6 +450,10 @@ impl Core {
 
     /// The session is empty: what was on its way for the old one is void.
     fn session_restarted(&mut self) {
+        if let Some(exit) = self.exit() {
+            self.step.push(Action::Exit(exit));
+        }
+        self.readers.have_come = false;
         self.restarts.applied();
         self.clients.drop_kept();
         self.passes.forget_finds();

@@ -37,6 +37,8 @@ const OF_SOURCE: [&str; 8] = [
 pub(super) struct Readers {
     waiting: Vec<Reader>,
     orders: u64,
+    /// An image of this session may live on as another one. A restart resets this.
+    pub(super) have_come: bool,
 }
 
 struct Reader {
@@ -71,6 +73,7 @@ impl Readers {
         if let Acting::There(executor) = facts.members.acting(facts.log.state()) {
             return step.answer(ticket, KernelReply::Redirect { executor });
         }
+        self.have_come = true;
         if at.is_some() {
             return give_image(ticket, at, facts, seeding, step);
         }

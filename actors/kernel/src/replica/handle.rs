@@ -6,11 +6,20 @@ use std::time::Duration;
 use nbos_objects::BlobId;
 use nbos_protocol::internal::Specification;
 use nbos_protocol::{Membership, ReplicaInfo, Version};
+use nbos_python::internal::EXIT_WITHIN;
 use ractor::rpc::CallResult;
 use ractor::{ActorCell, ActorRef, RpcReplyPort};
 
 use super::message::Message;
 use crate::core::{Event, PlannedStop};
+
+/// The reason for which a replica stops.
+#[derive(Clone, Copy, Debug)]
+pub enum Departure {
+    KernelDeleted,
+    /// The session goes on elsewhere, or after the node's next start.
+    HostLeaves,
+}
 
 /// A running replica. Cheap to clone.
 #[derive(Clone)]
@@ -73,6 +82,12 @@ impl ReplicaHandle {
     pub async fn may_stop(&self, plan: PlannedStop, within: Duration) -> bool {
         let asked = self.ask(|port| Message::MayStop(plan, port), within).await;
         asked.unwrap_or(false)
+    }
+
+    /// The replica is about to stop. Returns when its process has ended by itself, or has had its time for that.
+    #[doc(hidden)]
+    pub async fn exit(&self, departure: Departure) {
+        self.ask(|port| Message::Exit(departure, port), 2 * EXIT_WITHIN).await;
     }
 
     async fn ask<T: Send + 'static>(

@@ -11,6 +11,7 @@ use nbos_python::ChildId;
 use nbos_python::internal::Envelope;
 use ractor::RpcReplyPort;
 
+use super::Departure;
 use crate::core::{Event, PlannedStop, Suspension};
 
 pub(super) enum Message {
@@ -63,6 +64,8 @@ pub(super) enum Message {
         cursor: Cursor,
         sent: Result<(), nbos_mesh::Error>,
     },
+    /// The replica is about to stop. The answer comes when its process has ended.
+    Exit(Departure, RpcReplyPort<()>),
     /// The node is about to end, and asks whether it may.
     MayStop(PlannedStop, RpcReplyPort<bool>),
     /// What this replica knows, for the host's list.

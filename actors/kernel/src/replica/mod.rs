@@ -38,7 +38,7 @@ use nbos_python::{Guard, Options, Pythons, WarmPool};
 use crate::state::ReplicaNumber;
 
 pub use actor::start_replica;
-pub use handle::ReplicaHandle;
+pub use handle::{Departure, ReplicaHandle};
 pub use holders::{Holder, Holders};
 pub use limits::KernelLimits;
 pub use sleep::{Sleepers, Summary};

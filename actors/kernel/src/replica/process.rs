@@ -72,6 +72,14 @@ impl Process {
         self.child.take().is_some()
     }
 
+    /// Gives the process to another owner, if there is one.
+    pub(super) fn take(&mut self) -> Option<Self> {
+        self.child.take().map(|child| Self {
+            child: Some(child),
+            ..Self::default()
+        })
+    }
+
     pub(super) fn deadline(&self, core: &Core) -> Option<Micros> {
         let look = core.is_loading().then_some(self.progress.due);
         let lowered = self.lowered.as_ref().map(|it| it.due);

@@ -1,5 +1,6 @@
 //! Connects the core with the parts of the shell. Each part owns its state, gives back events, and names its next deadline.
 
+mod ending;
 mod perform;
 mod requests;
 
@@ -9,6 +10,7 @@ use nbos_python::internal::{Envelope, ProcessEvent};
 use nbos_supervision::Status;
 use ractor::ActorProcessingErr;
 
+use self::ending::Ending;
 use super::clients::Clients;
 use super::context::{Context, Timer, now};
 use super::cuda::Cuda;
@@ -34,6 +36,7 @@ pub(super) struct State {
     log: Log,
     clients: Clients,
     process: Process,
+    ending: Option<Ending>,
     spare: Spare,
     directory: WorkingDirectory,
     leases: Leases,
@@ -85,6 +88,7 @@ impl State {
             log,
             clients: Clients::new(&cx),
             process: Process::default(),
+            ending: None,
             spare: Spare::default(),
             directory: WorkingDirectory::default(),
             leases: Leases::default(),
@@ -108,7 +112,7 @@ impl State {
         self.leases = Leases::default();
         WorkingDirectory::leave(&self.cx);
         self.process.end();
-        self.spare = Spare::default();
+        (self.ending, self.spare) = (None, Spare::default());
         self.cx.services.groups.stop(self.log.group.id()).await?;
         Ok(())
     }
@@ -137,6 +141,10 @@ impl State {
                 let event = self.spare.hear(cx, &self.storage.chunks, event);
                 self.step(event);
             }
+            Message::Child(Envelope { id, event, .. }) if self.ending.as_ref().and_then(Ending::id) == Some(id) => {
+                self.hear_ending(&event);
+            }
+            Message::Exit(departure, port) => self.depart(departure, port),
             Message::LargeSent { gateway, cursor, sent } => self.clients.large_sent(cx, &gateway, cursor, sent),
             Message::PeersChanged => self.step(Event::Peers(peers::liveness(cx))),
             Message::Tick => {

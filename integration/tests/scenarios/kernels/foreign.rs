@@ -83,8 +83,11 @@ async fn a_kernel_of_an_installed_kernelspec_is_used_like_the_others() {
         moved.code == Some(1) && moved.stderr.contains("not replicated"),
         "{moved:?}"
     );
+    let at_exit = "import atexit; atexit.register(os.mkdir, 'ended'); atexit.register(time.sleep, 0.5)";
+    cells.ok(at_exit).await;
     cluster.client().restart(&kernel.id).await.expect("it restarts");
     assert_eq!(cells.fails("x").await.ename, "NameError");
+    cells.ok("import os; os.rmdir('ended')").await;
 
     // Its process dies: the cell is told, and the next one too that the variables are gone.
     cells.ok("x = 2").await;

@@ -2,6 +2,7 @@
 
 use nbos_protocol::internal::{KernelReply, KernelRequest};
 use nbos_protocol::{ExecutionState, ReplicaInfo, Role};
+use nbos_python::internal::Exit;
 
 use crate::core::event::Arrival;
 use crate::core::role::Acting;
@@ -123,6 +124,23 @@ impl Core {
     /// The session or the cell at hand would lose something if the process were replaced.
     pub(crate) fn needs_its_process(&self) -> bool {
         self.facts().process_is_kept() || self.turn.cell().is_some_and(|cell| cell.needs().stays_here())
+    }
+
+    /// How the process ends with its session. None if it has nothing to close, or if it could go on using GPUs that others get.
+    pub(crate) fn exit(&self) -> Option<Exit> {
+        let is_executor = self.log.is_executor() && self.process.is_live() && !self.process.is_loading();
+        let exit = match (is_executor, self.readers.have_come) {
+            (true, false) => Exit::Whole,
+            (true, true) => Exit::KeepingFolders,
+            (false, _) => self.process.has_run_cell().then_some(Exit::OfPins)?,
+        };
+        (!self.gpus.are_held()).then_some(exit)
+    }
+
+    /// As [`Self::exit`], if the session goes on without this process.
+    pub(crate) fn exit_alone(&self) -> Option<Exit> {
+        let has_pins = self.process.is_live() && self.facts().pins_here();
+        (has_pins && self.turn.is_idle() && !self.gpus.are_held()).then_some(Exit::OfPins)
     }
 
     /// The time at which the running cell's processes are to be stopped. None when nothing limits them.

@@ -42,6 +42,7 @@ pub(super) struct Live {
     pub(super) deferred: Deferred,
     /// It has been told to report nothing until it runs a cell again.
     pub(super) stands_by: bool,
+    pub(super) has_run_cell: bool,
     /// Work beside its cells has or wants GPUs. The session's record of work may not know that yet.
     pub(super) has_gpu_work: bool,
 }
@@ -102,6 +103,7 @@ impl Live {
             applying: None,
             deferred: Deferred::default(),
             stands_by: false,
+            has_run_cell: false,
             has_gpu_work: false,
         }
     }

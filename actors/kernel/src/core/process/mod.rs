@@ -211,8 +211,12 @@ impl Process {
     /// It runs a cell, and reports again what it finds.
     pub(super) fn serves(&mut self) {
         if let Child::Live(live) = &mut self.child {
-            live.stands_by = false;
+            (live.stands_by, live.has_run_cell) = (false, true);
         }
+    }
+
+    pub(super) fn has_run_cell(&self) -> bool {
+        matches!(&self.child, Child::Live(live) if live.has_run_cell)
     }
 
     /// It stays although what it holds may differ from the session.

@@ -324,6 +324,8 @@ impl World {
                 Action::Store { change, chunks, .. } => self.begin(node, What::Store { change, chunks }),
                 Action::Fetch { key, chunks } => self.begin(node, What::Fetch { key, chunks }),
                 Action::Pull { chunks, failures } => self.pull(node, chunks, failures),
+                // The `Kill` that follows ends the process of a model.
+                Action::Exit(_) => {}
                 Action::NoteKill { why } => self
                     .counts
                     .note("a process was ended as hung", why.contains("no progress")),

@@ -59,6 +59,7 @@ impl State {
                 self.spare.command(cx, core, chunks, command);
             }
             Action::PromoteSpare => (self.process, self.directory) = self.spare.promote(cx),
+            Action::Exit(exit) => self.exit(exit),
             Action::NoteKill { why } => tracing::warn!(why, pid = process.pid(), "python process is killed"),
 
             Action::AskScrub { asked, host, within } => {
@@ -95,7 +96,10 @@ impl State {
         }
     }
 
-    fn command_process(&mut self, command: ChildCommand) {
+    pub(super) fn command_process(&mut self, command: ChildCommand) {
+        if self.ending.as_mut().is_some_and(|it| it.holds_back(&command)) {
+            return;
+        }
         let (cx, core, process, chunks) = (&self.cx, &self.core, &self.process, &self.storage.chunks);
         match command {
             ChildCommand::Start => {

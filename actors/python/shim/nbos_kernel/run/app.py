@@ -9,6 +9,7 @@ connection file says where to bind) and the random tip in the banner (it draws f
 from __future__ import annotations
 
 import argparse
+import atexit
 import importlib
 import os
 import sys
@@ -24,7 +25,7 @@ from traitlets.config import Config
 
 from nbos_kernel.compat import check
 from nbos_kernel.graph import ports
-from nbos_kernel.internal.run import repeats
+from nbos_kernel.internal.run import ending, repeats
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import environment
 from nbos_kernel.run import comm_routes, debugger, exits, gpu_magic, history_magics, lean, saver
@@ -135,6 +136,7 @@ def main(argv: list[str] | None = None) -> None:
     environment.enter()
     BOOK.arrive()
     debugger.install()
+    atexit.register(ending.publish_files)  # it runs after all that IPython and the notebook register
     side = Side(args.side)
     # As argv, not as a keyword: programs look for "IPKernelApp" in get_ipython().config.
     app: Any = KernelApp.instance(config=_settings())

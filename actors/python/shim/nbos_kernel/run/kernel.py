@@ -35,6 +35,7 @@ from nbos_kernel.graph.scrub import OF_READER, Scrub
 from nbos_kernel.graph.session import Session
 from nbos_kernel.internal.audit.check import Check
 from nbos_kernel.internal.graph import chores
+from nbos_kernel.internal.run import ending
 from nbos_kernel.internal.run.gpu_lease import GpuLease
 from nbos_kernel.internal.run.gpu_release import GpuRelease
 from nbos_kernel.internal.run.inbox import Inbox
@@ -126,6 +127,7 @@ class Kernel(TurnKernel):
         self._lease.serve(side, self._watch)
         self._capture.ready()
         self._check.begin()
+        ending.install(self, side, self._state)
         side.listen(self._on_frame)
 
     # Interrupts.
@@ -346,7 +348,7 @@ class Kernel(TurnKernel):
             self._main_plan = None
             with self._count_lock:
                 self._running -= 1
-            if request is not None:
+            if request is not None and not (self._side and self._side.is_ending):
                 self._send_delta(request)
             else:
                 self._state.bindings.pass_over_new()
@@ -502,15 +504,12 @@ class Kernel(TurnKernel):
             )
             return
         if header["t"] == "vacate":
-            self._release.vacate(self._side, header)
-            return
+            return self._release.vacate(self._side, header)
         if header["t"] == "aside":
             self._arrivals += 1  # a pass over the session gives way
-            self._release.leave(self._side, lambda: self._sources if self._running else [])
-            return
+            return self._release.leave(self._side, lambda: self._sources if self._running else [])
         if header["t"] == "back":
-            self._release.come_back(header)
-            return
+            return self._release.come_back(header)
         if header["t"] in ("filed", "answer", "gpu_lent"):
             self._calls.answered(header, bodies)
             return

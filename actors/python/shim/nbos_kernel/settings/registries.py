@@ -140,7 +140,7 @@ class Copyreg(Setting):
 
 
 class ExitCalls(Setting):
-    """``atexit``: nothing travels, because a kernel's process is killed and runs no such calls. The class and its key are released."""
+    """``atexit``: nothing travels, because Python does not list these calls. The class and its key are released."""
 
     key = PLACE_PREFIX + "registry:atexit"
 

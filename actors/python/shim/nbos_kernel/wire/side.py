@@ -34,6 +34,8 @@ class Side:
         self._pid = os.getpid()
         # The number of the save point that is being made. Its chunks may fail to be stored without ending the process.
         self.save: int | None = None
+        # The node has told the process to end, and kills it if that takes too long.
+        self.is_ending = False
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         # As much as the system allows: a chunk goes over in few turns with the node.
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, CHUNK)

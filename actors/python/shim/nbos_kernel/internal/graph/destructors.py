@@ -30,6 +30,10 @@ def replacing(groups: Groups, members: Iterable[str]) -> Iterator[None]:
         disarm([it for it in old if id(it) not in groups.owner])
 
 
+def disarm_all(groups: Groups) -> None:
+    disarm(_candidates(groups, groups.by_member))
+
+
 def _candidates(groups: Groups, members: Iterable[str]) -> list[Any]:
     """The objects whose end would run code."""
     facts = [it.facts for it in groups.of(members)]

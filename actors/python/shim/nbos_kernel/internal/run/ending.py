@@ -1,0 +1,98 @@
+"""The end of a process at a restart or a shutdown. Only Python's own exit completes an open archive, or calls the functions of ``atexit``.
+
+Other processes have copies of the session's objects, and only one process may close each.
+"""
+
+from __future__ import annotations
+
+import gc
+import logging
+import os
+import signal
+import tempfile
+from contextlib import suppress
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
+from typing import Any
+
+import zmq
+
+from nbos_kernel.compat import stdlib
+from nbos_kernel.graph.session import Session
+from nbos_kernel.internal.graph import destructors
+from nbos_kernel.objects.pins import BOOK
+from nbos_kernel.project.directory import Project
+from nbos_kernel.wire import told
+from nbos_kernel.wire.side import Side
+
+# This has the session's directory once the process ends.
+_PROJECTS: list[Project] = []
+_SUSPENDS = (GeneratorType, CoroutineType, AsyncGeneratorType)
+_SUSPENDED: list[object] = []
+
+
+def install(kernel: Any, side: Side, session: Session) -> None:
+    of_clients = kernel.control_handlers["shutdown_request"]
+
+    def on_request(stream: Any, ident: Any, request: Any) -> Any:
+        """A client's request becomes a restart (``run/exits.py``). That of the replica has an `Exit` of ``driver.rs``."""
+        if (how := told.value(request.get("metadata"), "exit")) is None:
+            return of_clients(stream, ident, request)
+        side.is_ending = True
+        kernel.session.send(stream, "shutdown_reply", {"status": "ok", "restart": False}, request, ident=ident)
+        stream.flush(zmq.POLLOUT)
+        _signal_group(signal.SIGINT)
+        kernel.take_turn()  # a pass over the session gives way
+        kernel.io_loop.add_callback(_end_pins if how == "of_pins" else _end, kernel, session, how)
+        return None
+
+    kernel.control_handlers["shutdown_request"] = on_request
+
+
+def publish_files(*, closes_logs: bool = True) -> None:
+    """Other hosts get the files that the end has completed. The variables are gone by now."""
+    for project in _PROJECTS:
+        gc.collect()
+        if closes_logs:
+            logging.shutdown()
+        project.changed()
+
+
+def _end(kernel: Any, session: Session, how: object) -> None:
+    kernel.io_loop.stop()
+    for end in stdlib.finalizers() if how == "keeping_folders" else ():
+        if isinstance((end.peek() or [None])[0], tempfile.TemporaryDirectory):
+            end.detach()
+    _let_go(session)
+    # Python waits for the processes of `multiprocessing`, so they are asked to end first, as ipykernel does.
+    handler = signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    _signal_group(signal.SIGTERM)
+    signal.signal(signal.SIGTERM, handler or signal.SIG_DFL)
+
+
+def _end_pins(kernel: Any, session: Session, _how: object) -> None:
+    """Neither the functions of ``atexit`` nor the rest of a generator run, because they may undo what another process relies on."""
+    try:
+        if not BOOK.owns_any():
+            return
+        _SUSPENDED.extend(it for it in (BOOK.owned(pin.id) for pin in BOOK.owned_ids().values()) if type(it) in _SUSPENDS)
+        destructors.disarm_all(session.groups)
+        _let_go(session)
+        kernel.shell.reset(new_session=False)
+        publish_files(closes_logs=False)
+    finally:
+        os._exit(0)
+
+
+def _let_go(session: Session) -> None:
+    """Python frees nothing that the threads of the kernel can reach."""
+    for group in list(session.groups.by_key.values()):
+        session.groups.remove(group)
+    session.chunks.check = lambda: None
+    _PROJECTS.append(session.project)
+    BOOK.keep_only(set())
+    gc.unfreeze()
+
+
+def _signal_group(number: int) -> None:
+    with suppress(OSError):  # it leads no group
+        os.killpg(os.getpid(), number)
