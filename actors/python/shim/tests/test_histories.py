@@ -10,6 +10,7 @@ from IPython.core.inputtransformer2 import TransformerManager
 from moving import Moving, moving
 
 from nbos_kernel.graph import histories
+from nbos_kernel.kinds import torch_history
 
 
 @pytest.mark.parametrize(
@@ -128,3 +129,38 @@ def test_gradients_of_another_layout_or_type_travel() -> None:
     made = "import torch; a, b = torch.eye(2).to_sparse().requires_grad_(), torch.nn.Parameter(torch.ones(2)); b.grad_dtype = torch.float64"
     shown = "(torch.sparse.sum(a) + b.sum()).backward(); print(a.grad.to_dense(), b.grad)"
     check_beside_plain([made, shown, CRASH, shown, MOVE, shown])
+
+
+OUTPUTS = """import torch; torch.manual_seed(0)
+net = torch.nn.Sequential(*[it for _ in range(20) for it in (torch.nn.Linear(2, 2), torch.nn.Tanh())])
+outs = [net(torch.ones(2) * n) for n in range(600)]"""
+
+
+@pytest.mark.parametrize("change", ["outs[3].data.add_(1)", "outs[3] += 1", "outs[3].detach_()", "outs[3].note = [1]"])
+def test_a_change_among_many_outputs_with_histories_survives_a_crash(both: Moving, change: str) -> None:
+    shown = "print(outs[2:5], vars(outs[3]))"
+    before = both.run(OUTPUTS, "len(outs)", shown)
+    after = both.run(f"{change}\n{shown}")
+    both.crash()
+    assert both.run(shown) == after != before
+    both.run("del outs")
+
+
+def test_a_pass_that_fills_no_gradient_ends_the_pin_of_many_outputs(session: Moving) -> None:
+    session.run(OUTPUTS, "len(outs)", "len(outs)")
+    assert session.pinned() == ["outs"]
+    session.run("torch.autograd.grad(sum(outs).sum(), net[0].bias);")
+    assert session.pinned() == []
+    session.run("del outs")
+
+
+def test_only_the_newest_steps_of_a_live_history_are_asked(monkeypatch: pytest.MonkeyPatch) -> None:
+    torch = pytest.importorskip("torch")
+    asked, is_freed = [], torch_history._is_freed
+    monkeypatch.setattr(torch_history, "_is_freed", lambda step: asked.append(step) or is_freed(step))
+    end = torch.ones(2, requires_grad=True)
+    for _ in range(50):
+        end = end.tanh()
+    assert not torch_history.is_used_up(end.grad_fn) and len(asked) < 10
+    end.sum().backward()
+    assert torch_history.is_used_up(((end + 1).t().exp().sin() + 1).sum().grad_fn)

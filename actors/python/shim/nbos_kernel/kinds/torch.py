@@ -82,7 +82,7 @@ class Tensor(Kind):
 
     def state(self, tensor: Any, digest: Callable[[Any], bytes]) -> Any:
         with without_overrides():
-            if not _is_ours(tensor) or _is_spoiled(tensor) or not tensor.is_leaf or not (tensor.is_cuda or tensor.is_cpu):
+            if not _is_ours(tensor) or _is_spoiled(tensor) or not (tensor.is_cuda or tensor.is_cpu):
                 return None
             storage = tensor.untyped_storage()
             if tensor.is_cuda:
@@ -91,6 +91,8 @@ class Tensor(Kind):
                 holders = storage.nbytes() < BUFFER_MIN and torch_small.holders_of(tensor)
                 content = storage.data_ptr(), holders, HOMES.of(storage), storage.nbytes() and digest(_content(storage))
             layout = id(tensor.dtype), tensor.storage_offset(), *tensor.shape, *tensor.stride(), tensor.is_conj(), tensor.is_neg()
+            if (step := tensor.grad_fn) is not None:
+                return content, layout, tensor._version, id(type(step)), history.has_ended(step), _attributes(tensor)
             return content, layout, tensor.requires_grad, tensor.grad, tensor._base, _attributes(tensor)
 
     def _reduce(self, pickler: StatePickler, tensor: Any) -> Any:

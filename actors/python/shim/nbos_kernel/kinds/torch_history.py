@@ -19,6 +19,8 @@ from nbos_kernel.objects.pins import Pin, PinnedError, describe
 _MOST_STEPS = 20_000
 # Nearly every step keeps a value, so `backward()` leaves its trace among the last few.
 _LAST_STEPS = 64
+# A history counts as live after so many steps that still have their values. A list of outputs has thousands of histories.
+_STEPS_WITH_VALUES = 6
 _USED_UP = (
     "NB0908: the history of this tensor is gone: backward() has already gone through it, and freed the values that it needs. "
     "Compute the tensor again, or give retain_graph=True to the first backward()"
@@ -61,21 +63,34 @@ def saved_values(last: Any, seen: set[Any]) -> Iterator[Any]:
 
 
 def is_used_up(last: Any) -> bool:
-    return any(map(_is_freed, islice(steps(last, set()), _LAST_STEPS)))
+    return any(islice(_answers(last), _STEPS_WITH_VALUES))
 
 
-def _is_freed(step: Any) -> bool:
+def has_ended(last: Any) -> bool:
+    """Whether ``backward()`` has gone through the newest step with values. One through older steps alone shows in the gradients."""
+    return next(_answers(last), False)
+
+
+def _answers(last: Any) -> Iterator[bool]:
+    return (it for it in map(_is_freed, islice(steps(last, set()), _LAST_STEPS)) if it is not None)
+
+
+def _is_freed(step: Any) -> bool | None:
+    """None for a step that needs no values."""
     if hasattr(step, "nbos_pin"):
         return step.nbos_pin is None
     try:
         for name in _saved_by(step.__class__):
             saved = getattr(step, "_raw_saved_" + name)
-            # A value that is there is not unpacked: that may run a hook, which computes it again.
-            if type(saved) is not tuple and _is_empty(saved):
-                getattr(step, "_saved_" + name)
+            if type(saved) is tuple:
+                continue
+            # A value that is there is not unpacked: that may run a hook, which computes it again. A step frees all its values at once.
+            if not _is_empty(saved):
+                return False
+            getattr(step, "_saved_" + name)
     except RuntimeError:
         return True
-    return False
+    return None
 
 
 def _is_empty(saved: Any) -> bool:
