@@ -38,6 +38,9 @@ async fn a_restart_closes_files_and_calls_exit_functions_once_before_the_next_ce
     let mut notebook = kernel.notebook(cluster.client());
     notebook.ok(OPENS).await;
     notebook.ok("import time; atexit.register(time.sleep, 0.5)").await;
+    let children =
+        "import multiprocessing as mp; pool = mp.Pool(2); mp.Process(target=time.sleep, args=(600,)).start()";
+    notebook.ok(children).await;
     kernel.settled().await;
     cluster.client().restart(&kernel.id).await.expect("a restart");
     notebook.ok(READS).await;

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import gc
 import logging
+import multiprocessing
 import os
 import signal
 import tempfile
@@ -21,6 +22,7 @@ from nbos_kernel.graph.session import Session
 from nbos_kernel.internal.graph import destructors
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.project.directory import Project
+from nbos_kernel.saves.points import Cell
 from nbos_kernel.wire import told
 from nbos_kernel.wire.side import Side
 
@@ -40,7 +42,9 @@ def install(kernel: Any, side: Side, session: Session) -> None:
         side.is_ending = True
         kernel.session.send(stream, "shutdown_reply", {"status": "ok", "restart": False}, request, ident=ident)
         stream.flush(zmq.POLLOUT)
-        _signal_group(signal.SIGINT)
+        # The idle workers of a pool are spared, because one that ends with its lock held would block the end.
+        with suppress(OSError):  # it leads no group
+            (os.kill if Cell.running is None else os.killpg)(os.getpid(), signal.SIGINT)
         kernel.take_turn()  # a pass over the session gives way
         kernel.io_loop.add_callback(_end_pins if how == "of_pins" else _end, kernel, session, how)
         return None
@@ -63,10 +67,10 @@ def _end(kernel: Any, session: Session, how: object) -> None:
         if isinstance((end.peek() or [None])[0], tempfile.TemporaryDirectory):
             end.detach()
     _let_go(session)
-    # Python waits for the processes of `multiprocessing`, so they are asked to end first, as ipykernel does.
-    handler = signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    _signal_group(signal.SIGTERM)
-    signal.signal(signal.SIGTERM, handler or signal.SIG_DFL)
+    # Python would wait for these, and ipykernel ends them too.
+    for child in multiprocessing.active_children():
+        if not child.daemon:
+            child.terminate()
 
 
 def _end_pins(kernel: Any, session: Session, _how: object) -> None:
@@ -91,8 +95,3 @@ def _let_go(session: Session) -> None:
     _PROJECTS.append(session.project)
     BOOK.keep_only(set())
     gc.unfreeze()
-
-
-def _signal_group(number: int) -> None:
-    with suppress(OSError):  # it leads no group
-        os.killpg(os.getpid(), number)
