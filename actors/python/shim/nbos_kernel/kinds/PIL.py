@@ -36,8 +36,7 @@ class Opened(Kind):
         rest = {name: it for name, it in vars(image).items() if name not in ("im", "_im", "map")}
         if image.mode[:1] != "P" or Context.has_older_nodes:
             return *reduced[:2], (None, reduced[2], {name: it for name, it in rest.items() if name != "palette"}), None, None, set_whole
-        mode = image.im.getpalettemode()
-        return *reduced[:2], (with_palette, (reduced[2], image.im.getpalette(mode, mode), mode), rest), None, None, set_whole
+        return *reduced[:2], (with_palette, (reduced[2], *_palette(image.im)), rest), None, None, set_whole
 
     def digest(self, image: Any) -> Found:
         return f"image {image.mode} {image.size}", attributes(image, frozenset({"map"}))
@@ -49,7 +48,7 @@ class Pixels(Kind):
     def state(self, pixels: Any, digest: Any) -> Any:
         mode, size, hasher = pixels.mode, pixels.size, xxh3_128()
         is_whole = _read(pixels, hasher.update)
-        palette = mode[0] == "P" and pixels.getpalette("RGBA", "RGBA")
+        palette = mode[0] == "P" and _palette(pixels)
         return (mode, size, hasher.digest(), palette, sys.getrefcount(pixels)) if is_whole else None
 
 
@@ -63,6 +62,14 @@ def describe(image: Any) -> tuple[Any, ...]:
         return ()
     is_whole = all(size) and pixels.size == size and _read(pixels, parts.append)
     return (b"".join(parts), (small, pixels.mode, *size, *own, *own.values())) if is_whole else ()
+
+
+def _palette(pixels: Any) -> tuple[bytes, str]:
+    mode = pixels.getpalettemode()
+    try:
+        return pixels.getpalette(mode, mode), mode
+    except TypeError:  # Pillow 13.1 takes only the form of the result
+        return pixels.getpalette(mode), mode
 
 
 def _holders(image: Any) -> tuple[Any, ...]:
