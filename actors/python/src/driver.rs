@@ -227,12 +227,12 @@ impl Driver {
             let signer = &sockets.signer;
             let of_jupyter = async {
                 let why = tokio::select! {
-                                    why = outlet.pump(Channel::Shell, sockets.shell, signer, shell) => why,
-                                    why = outlet.pump(Channel::Control, sockets.control, signer, control) => why,
-                                    why = outlet.pump(Channel::Stdin, sockets.stdin, signer, stdin) => why,
-                                    why = outlet.pump_iopub(sockets.iopub, signer, dir, remote) => why,
-                () = outlet.exit_heard.cancelled() => ENDED_ON_PURPOSE.to_owned(),
-                                };
+                    why = outlet.pump(Channel::Shell, sockets.shell, signer, shell) => why,
+                    why = outlet.pump(Channel::Control, sockets.control, signer, control) => why,
+                    why = outlet.pump(Channel::Stdin, sockets.stdin, signer, stdin) => why,
+                    why = outlet.pump_iopub(sockets.iopub, signer, dir, remote) => why,
+                    () = outlet.exit_heard.cancelled() => ENDED_ON_PURPOSE.to_owned(),
+                };
                 // Python closes its sockets before its last files.
                 if self.exiting.is_cancelled() {
                     std::future::pending::<()>().await;
