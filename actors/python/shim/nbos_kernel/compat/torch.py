@@ -16,7 +16,7 @@ LIBRARY = Library(
             _C._get_warnAlways _C._len_torch_function_stack _C._set_grad_enabled _C.DisableTorchFunctionSubclass _GLOBAL_DEVICE_CONTEXT
             _C.DisableTorchFunction _tensor_str.PRINT_OPTS Tensor._indices Tensor._values
             UntypedStorage._new_with_weak_ptr _C._DisableTorchDispatch _C._DisableFuncTorch _C._to_dlpack _C._get_tracing_state
-            _C._set_tracing_state Tensor._is_zerotensor""",
+            _C._set_tracing_state Tensor._is_zerotensor Tensor._version""",
         "torch._dynamo": "optimize eval_frame.innermost_fn external_utils.wrap_inline",
         "torch.cuda": "_initialized _lazy_seed_tracker _queued_calls",
         "torch.distributed.distributed_c10d": "_world",
