@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.util
 import threading
+import zipfile
 
 import pytest
 from bed import Notebook
@@ -275,3 +276,33 @@ def test_chores_need_no_gpu_and_upload_nothing(notebook: Notebook) -> None:
     for chore, expected in zip(chores, plain):
         assert notebook.why(chore) is None and notebook.show(chore) == expected.text.strip(), chore
         assert len(notebook.here.work) == asked and notebook.machine.moved() == before, chore
+
+
+def end(notebook: Notebook) -> None:
+    client = notebook.here.client
+    client.control_channel.send(client.session.msg("shutdown_request", {"restart": False}, metadata={"nbos": {"exit": "whole"}}))
+    assert notebook.here.side.recv(1) == b"", "it asks for nothing, and ends"
+
+
+@heavy
+def test_files_are_closed_and_no_exit_function_runs_where_code_can_pass_the_gate(notebook: Notebook) -> None:
+    notebook.show(
+        "import atexit, os, torch, zipfile\nclass Own(torch.Tensor): pass\nown = torch.ones(1, device='cuda').as_subclass(Own)\n"
+        "atexit.register(os.mkdir, 'ran'); archive = zipfile.ZipFile('a.zip', 'w')"
+    )
+    end(notebook)
+    assert zipfile.is_zipfile(notebook.cwd / "a.zip") and not (notebook.cwd / "ran").exists()
+
+
+@pytest.mark.parametrize("has_left", [False, pytest.param(True, marks=heavy)])
+def test_an_exit_function_saves_a_model_without_a_lease(notebook: Notebook, has_left: bool) -> None:
+    torch = pytest.importorskip("torch")
+    notebook.show(
+        "import atexit, torch; net = torch.nn.Linear(2, 1).cuda(); torch.nn.init.constant_(net.weight, 3)\n"
+        "atexit.register(lambda: torch.save([net.state_dict(), net, net.weight.sum().item()], 'last.pt'))\n"
+        "atexit.register(lambda: torch.save(torch.ones(1, device='cuda'), 'new.pt'));"
+    )
+    assert not has_left or notebook.give_way() == 0
+    end(notebook)
+    state, net, total = torch.load(notebook.cwd / "last.pt", weights_only=False)
+    assert (state["weight"].tolist(), net.weight.tolist(), total) == ([[3, 3]], [[3, 3]], 6) and not (notebook.cwd / "new.pt").exists()

@@ -84,6 +84,26 @@ async fn after_a_move_each_object_ends_in_one_process() {
 }
 
 #[tokio::test]
+async fn an_exit_function_does_not_save_an_object_that_another_host_has_changed_since() {
+    let cluster = Cluster::start().await;
+    let kernel = cluster.kernel().await;
+    let mut notebook = kernel.notebook(cluster.client());
+    notebook.ok(OPENS).await;
+    notebook
+        .ok("words = ['old']; atexit.register(lambda it: note(it[0]), words)")
+        .await;
+    let first = kernel.executor().await;
+    kernel.handover(None).await;
+    notebook.ok("words[0] = 'new'").await;
+    kernel.handover(Some(&first)).await;
+    assert_eq!(notebook.value("words").await, json!(["new"]));
+    cluster.client().restart(&kernel.id).await.expect("a restart");
+    notebook.ok(READS).await;
+    assert_eq!(notebook.value(CONTENTS).await, json!(["text", "text"]));
+    assert_eq!(notebook.value("open('notes.txt').read()").await, json!("del "));
+}
+
+#[tokio::test]
 async fn a_planned_stop_closes_pinned_files_and_nothing_that_the_session_keeps() {
     let mut cluster = Cluster::start().await;
     let kernel = cluster.kernel().await;

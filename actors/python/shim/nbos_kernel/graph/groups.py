@@ -176,6 +176,8 @@ class Groups:
         self.cost = 0.0
         # Counts the times that code has run which may have changed any group.
         self.doubts = 0
+        # A load has replaced objects after such code, which may have kept the old ones.
+        self.has_outdated = False
         # The variables that the scanner has refused, with the identities of their values.
         self.refused: dict[str, int] = {}
         # The variables whose batches have come to nothing, each with the first token that it had.

@@ -127,7 +127,7 @@ class Kernel(TurnKernel):
         self._lease.serve(side, self._watch)
         self._capture.ready()
         self._check.begin()
-        ending.install(self, side, self._state)
+        ending.install(self, side, self._state, self._lease.is_ungated)
         side.listen(self._on_frame)
 
     # Interrupts.

@@ -116,6 +116,14 @@ class Gate:
             _unguard(reference())
         self._guarded.clear()
 
+    def leave(self) -> None:
+        """The process ends and gets no lease any more. Its tensors go into host memory, so that ``atexit`` can still save a model."""
+        for tensor in [it for reference in self._guarded.values() if (it := reference()) is not None]:
+            with suppress(Exception), plainly():  # such a tensor stays guarded
+                tensor.data = on_host(tensor, sys.modules["torch"].Tensor)
+                _unguard(tensor)
+        self._guarded.clear()
+
     def open(self) -> None:
         self.unguard()
         self.is_closed = False

@@ -23,6 +23,8 @@ from nbos_kernel.objects.pins import BOOK
 @contextmanager
 def replacing(groups: Groups, members: Iterable[str]) -> Iterator[None]:
     """These members are replaced or deleted inside. Their objects are held until it is known which of them stay in the session."""
+    members = list(members)
+    groups.has_outdated |= groups.doubts > 0 and any(it.names and it.facts.tokens for it in groups.of(members))
     old = _candidates(groups, members)
     try:
         yield

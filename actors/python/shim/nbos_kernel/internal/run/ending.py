@@ -11,6 +11,7 @@ import multiprocessing
 import os
 import signal
 import tempfile
+from collections.abc import Callable
 from contextlib import suppress
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any
@@ -19,6 +20,7 @@ import zmq
 
 from nbos_kernel.compat import stdlib
 from nbos_kernel.graph.session import Session
+from nbos_kernel.internal.gpu.gate import GATE
 from nbos_kernel.internal.graph import destructors
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.project.directory import Project
@@ -32,7 +34,7 @@ _SUSPENDS = (GeneratorType, CoroutineType, AsyncGeneratorType)
 _SUSPENDED: list[object] = []
 
 
-def install(kernel: Any, side: Side, session: Session) -> None:
+def install(kernel: Any, side: Side, session: Session, is_ungated: Callable[[], bool]) -> None:
     of_clients = kernel.control_handlers["shutdown_request"]
 
     def on_request(stream: Any, ident: Any, request: Any) -> Any:
@@ -46,7 +48,10 @@ def install(kernel: Any, side: Side, session: Session) -> None:
         with suppress(OSError):  # it leads no group
             (os.kill if Cell.running is None else os.killpg)(os.getpid(), signal.SIGINT)
         kernel.take_turn()  # a pass over the session gives way
-        kernel.io_loop.add_callback(_end_pins if how == "of_pins" else _end, kernel, session, how)
+        if how == "of_pins":
+            kernel.io_loop.add_callback(_end_pins, kernel, session)
+        else:
+            kernel.io_loop.add_callback(_end, kernel, session, how, is_ungated)
         return None
 
     kernel.control_handlers["shutdown_request"] = on_request
@@ -61,19 +66,27 @@ def publish_files(*, closes_logs: bool = True) -> None:
         project.changed()
 
 
-def _end(kernel: Any, session: Session, how: object) -> None:
+def _end(kernel: Any, session: Session, how: object, is_ungated: Callable[[], bool]) -> None:
     kernel.io_loop.stop()
     for end in stdlib.finalizers() if how == "keeping_folders" else ():
         if isinstance((end.peek() or [None])[0], tempfile.TemporaryDirectory):
             end.detach()
     _let_go(session)
+    # A function of `atexit` could save an outdated object, or use a GPU that another session has.
+    if session.groups.has_outdated or is_ungated():
+        try:
+            kernel.shell.reset(new_session=False)
+            publish_files()
+        finally:
+            os._exit(0)
+    GATE.leave()
     # Python would wait for these, and ipykernel ends them too.
     for child in multiprocessing.active_children():
         if not child.daemon:
             child.terminate()
 
 
-def _end_pins(kernel: Any, session: Session, _how: object) -> None:
+def _end_pins(kernel: Any, session: Session) -> None:
     """Neither the functions of ``atexit`` nor the rest of a generator run, because they may undo what another process relies on."""
     try:
         if not BOOK.owns_any():

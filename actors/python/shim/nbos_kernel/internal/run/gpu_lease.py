@@ -97,6 +97,9 @@ class GpuLease:
             return f"the session has imported {libraries[0]}"
         return "another library than torch has started CUDA" if DRIVER.shown and not CUDA.started() else self.residents.gap
 
+    def is_ungated(self) -> bool:
+        return DRIVER.shown is not None and self.gap() is not None
+
     def _is_only_torch(self) -> bool:
         return DRIVER.shown is None or self.gap() == self.residents.gap
 
@@ -185,7 +188,7 @@ class GpuLease:
         try:
             self._waiting.append(me)
             while not self._join(me, with_memory):
-                if self._has_none or not self._ask(me):
+                if self._has_none or self._side.is_ending or not self._ask(me):
                     if with_memory and CUDA.started() and VISIBLE.is_on:
                         raise Failed("NB0913: this code uses the GPU, and the notebook has none: run `%gpu 1`")
                     with self._shield.held():
