@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import ctypes
+import io
+import struct
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from PIL import Image
 from xxhash import xxh3_128
 
 from nbos_kernel.internal.objects.layouts import DESCRIBERS
+from nbos_kernel.kinds import instances
+from nbos_kernel.kinds.files import carry
 from nbos_kernel.kinds.pickle_hooks import set_whole
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.digests import attributes
@@ -22,21 +28,25 @@ if TYPE_CHECKING:
 
 # An image of up to so many bytes, with attributes of these classes, becomes a node of a heap.
 _SMALL, _PLAIN = 1 << 18, ATOMS | {dict}
+# A file with one frame has at most so many bytes. One with many frames may be far larger than memory, and stays on its disk.
+_HEAD, _MOST_A_PIXEL = 1 << 20, 8
+# These are the fields of each pen: its pixels, and whether it blends or may only read.
+_PENS = {"ImagingDraw": struct.Struct("P4xi"), "PixelAccess": struct.Struct("Pi")}
 
 
-class Opened(Kind):
-    """The hook of an image reads the pixels. It leaves out all else that a file has told, and makes the palette anew."""
+class Picture(Kind):
+    """An image travels by its attributes. Its hook would decode the whole file, after which `draft` and `verify` come too late."""
 
     types = ("PIL.Image.Image",)
 
     def reduce(self, pickler: StatePickler, image: Any) -> Any:
-        reduced = pickler.ordinary(image)
-        if len(reduced) < 3:
-            return reduced  # it is pinned
-        rest = {name: it for name, it in vars(image).items() if name not in ("im", "_im", "map")}
-        if image.mode[:1] != "P" or Context.has_older_nodes:
-            return *reduced[:2], (None, reduced[2], {name: it for name, it in rest.items() if name != "palette"}), None, None, set_whole
-        return *reduced[:2], (with_palette, (reduced[2], *_palette(image.im)), rest), None, None, set_whole
+        if Context.has_older_nodes:
+            reduced = pickler.ordinary(image)
+            rest = {name: it for name, it in vars(image).items() if name not in ("im", "_im", "map", "palette")}
+            return reduced if len(reduced) < 3 else (*reduced[:2], (None, reduced[2], rest), None, None, set_whole)
+        _secure_source(image)
+        own = {name: None if name == "map" else it for name, it in instances.all_attributes(image).items()}
+        return instances.instance, (type(image), object), (None, None, own), None, None, set_whole
 
     def digest(self, image: Any) -> Found:
         return f"image {image.mode} {image.size}", attributes(image, frozenset({"map"}))
@@ -45,11 +55,67 @@ class Opened(Kind):
 class Pixels(Kind):
     types = ("builtins.ImagingCore",)
 
+    def reduce(self, pickler: StatePickler, pixels: Any) -> Any:
+        if Context.has_older_nodes:
+            return pickler.ordinary(pixels)
+        parts = list[bytes]()
+        if all(pixels.size) and not _read(pixels, parts.append, pixels.mode):
+            return pickler.pin(pixels, "Pillow cannot read its pixels")
+        return core, (pixels.mode, pixels.size, b"".join(parts), pixels.mode[0] == "P" and _palette(pixels))
+
     def state(self, pixels: Any, digest: Any) -> Any:
         mode, size, hasher = pixels.mode, pixels.size, xxh3_128()
-        is_whole = _read(pixels, hasher.update)
+        is_whole = _read(pixels, hasher.update, _as_in_memory(mode))
         palette = mode[0] == "P" and _palette(pixels)
         return (mode, size, hasher.digest(), palette, sys.getrefcount(pixels)) if is_whole else None
+
+    def digest(self, pixels: Any) -> Found:
+        hasher = xxh3_128()
+        if all(pixels.size):
+            _read(pixels, hasher.update, pixels.mode)
+        return f"pixels {pixels.mode} {pixels.size} {hasher.hexdigest()} {pixels.mode[0] == 'P' and _palette(pixels)}", []
+
+
+class Pen(Kind):
+    """The compiled part of an `ImageDraw`, and the result of ``image.load()``. Both hide the pixels that they write to."""
+
+    types = tuple(f"builtins.{it}" for it in _PENS)
+
+    def children(self, pen: Any) -> tuple[Any, ...]:
+        return _parts_of(pen)[:1] if _ARE_PENS_KNOWN else ()
+
+    def reduce(self, pickler: StatePickler, pen: Any) -> Any:
+        if Context.has_older_nodes or not _ARE_PENS_KNOWN:
+            return pickler.ordinary(pen)
+        return pen_over, (type(pen).__name__, *_parts_of(pen))
+
+    def digest(self, pen: Any) -> Found:
+        return type(pen).__name__, list(zip((".pixels", ".flag"), _parts_of(pen))) if _ARE_PENS_KNOWN else []
+
+
+class Font(Kind):
+    """The hook of a font from memory, such as the default one, passes a file that it has read to its end."""
+
+    types = ("PIL.ImageFont.FreeTypeFont",)
+
+    def reduce(self, pickler: StatePickler, font: Any) -> Any:
+        if "font_bytes" not in vars(font):
+            return pickler.whole(font)
+        state = [io.BytesIO(font.font_bytes), *font.__getstate__()[1:]]
+        rest = {name: it for name, it in vars(font).items() if name not in ("font", "font_bytes")}
+        return instances.instance, (type(font), object), (None, state, rest), None, None, set_whole
+
+
+def _secure_source(image: Any) -> None:
+    """The pixels that are still to be read must not depend on a file, which may be gone before a copy needs it."""
+    own = vars(image)
+    file, has_pixels = own.get("fp"), own.get("_im", own.get("im")) is not None
+    if file is None or (has_pixels and not own.get("tile")) or getattr(file, "closed", False):
+        return
+    if "_decoder" in own or not (type(file) is io.BytesIO or (type(file) is io.BufferedReader and own.get("_exclusive_fp"))):
+        image.load()
+    elif type(file) is io.BufferedReader and not has_pixels:
+        carry(file, _HEAD + _MOST_A_PIXEL * image.width * image.height)
 
 
 def describe(image: Any) -> tuple[Any, ...]:
@@ -60,7 +126,7 @@ def describe(image: Any) -> tuple[Any, ...]:
     pixels, size = own.pop("_im"), own.pop("_size")
     if not _PLAIN.issuperset(map(type, own.values())) or image.readonly or 4 * size[0] * size[1] > _SMALL or pixels.mode[0] == "P":
         return ()
-    is_whole = all(size) and pixels.size == size and _read(pixels, parts.append)
+    is_whole = all(size) and pixels.size == size and _read(pixels, parts.append, _as_in_memory(pixels.mode))
     return (b"".join(parts), (small, pixels.mode, *size, *own, *own.values())) if is_whole else ()
 
 
@@ -72,12 +138,29 @@ def _palette(pixels: Any) -> tuple[bytes, str]:
         return pixels.getpalette(mode), mode
 
 
+def _fields(pen: Any) -> tuple[int, ...]:
+    fields = _PENS[type(pen).__name__]
+    return fields.unpack(ctypes.string_at(id(pen) + object.__basicsize__, fields.size))
+
+
+def _parts_of(pen: Any) -> tuple[Any, int]:
+    address, flag = _fields(pen)
+    return ctypes.cast(address, ctypes.py_object).value, flag
+
+
+def _are_pens_known() -> bool:
+    pixels = Image.new("RGB", (1, 1)).im
+    with suppress(Exception):  # another version may make them in another way
+        return all(_fields(pen_over(name, pixels, flag)) == (id(pixels), flag) for name in _PENS for flag in (0, 1))
+    return False
+
+
 def _holders(image: Any) -> tuple[Any, ...]:
     return sys.getrefcount(vars(image)), sys.getrefcount(vars(image).get("_im")), type(vars(image).get("_im"))
 
 
-def _read(pixels: Any, take: Callable[[bytes], None]) -> bool:
-    encoder, status = Image.core.raw_encoder(pixels.mode, _as_in_memory(pixels.mode)), 0
+def _read(pixels: Any, take: Callable[[bytes], None], form: str) -> bool:
+    encoder, status = Image.core.raw_encoder(pixels.mode, form), 0
     encoder.setimage(pixels, (0, 0, *pixels.size))
     while not status:
         _, status, data = encoder.encode(max(1 << 16, 4 * pixels.size[0]))
@@ -90,9 +173,23 @@ def _as_in_memory(mode: str) -> str:
     return "RGBX" if mode == "RGB" else mode
 
 
+@stored("PIL.core")
+def core(mode: str, size: tuple[int, int], content: bytes, palette: Any) -> Any:
+    image = Image.frombytes(mode, size, content)
+    if palette:
+        image.putpalette(*palette)
+        image.load()
+    return image.im
+
+
+@stored("PIL.pen_over")
+def pen_over(name: str, pixels: Any, flag: int) -> Any:
+    return pixels.pixel_access(flag) if name == "PixelAccess" else Image.core.draw(pixels, flag)
+
+
 @stored("PIL.with_palette")
 def with_palette(image: Any, state: tuple[Any, bytes, str]) -> None:
-    """The pixels have a palette of their own. The hook drops its transparency, and may leave it to be set later."""
+    """Only older state names this."""
     image.__setstate__(state[0])
     image.putpalette(*state[1:])
     Image.Image.load(image)
@@ -105,6 +202,7 @@ def small(content: bytes, mode: str, width: int, height: int, *attributes: Any) 
     return image
 
 
+_ARE_PENS_KNOWN = _are_pens_known()
 _PRIVATE = _holders(Image.new("L", (1, 1)))
 if _PRIVATE[-1] is not type(None):  # before Pillow 11 the pixels have another name
     DESCRIBERS[Image.Image] = describe

@@ -7,6 +7,7 @@ import gc
 import io
 import os
 import tempfile
+import weakref
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
@@ -28,6 +29,13 @@ if TYPE_CHECKING:
 _BUFFERED = (io.BufferedReader, io.BufferedWriter, io.BufferedRandom)
 _OF_ONE_PROCESS = "a temporary file belongs to one process"
 _LARGEST = 64 << 20  # bytes of a text file that is read once more to find out where its reader is
+_CARRIED: weakref.WeakSet[Any] = weakref.WeakSet()
+
+
+def carry(file: io.BufferedReader, most: int) -> None:
+    """From now on this file travels with its content, unless it has more bytes. Its copies read from memory."""
+    if 0 < _size(file) <= most:
+        _CARRIED.add(file)
 
 
 class OpenFile(Kind):
@@ -46,6 +54,10 @@ class OpenFile(Kind):
         name, mode = getattr(file, "name", None), getattr(file, "mode", "r")
         if file.closed:  # the pipe of a process has no mode
             return closed, (type(file), name if isinstance(name, (str, bytes, int)) else "", getattr(file, "mode", None), *_codec(file))
+        if file in _CARRIED:
+            content = io.BytesIO(os.pread(file.fileno(), _size(file), 0))
+            vars(content).update(name=name, mode=mode)
+            return buffered, (type(file), content, io.DEFAULT_BUFFER_SIZE, file.tell(), None)
         path = path_of(file, name)
         if path is None:
             return pickler.pin(file, "it is not a regular file")
@@ -81,6 +93,12 @@ class OpenFile(Kind):
             options,
         )
         return opened, made, attributes or None, None, None, set_state
+
+    def state(self, file: Any, digest: Callable[[Any], bytes]) -> Any:
+        if type(file) is not io.BufferedReader or file not in _CARRIED or file.closed:
+            return None
+        facts = os.fstat(file.fileno())
+        return file.name, file.tell(), facts.st_ino, facts.st_size, facts.st_mtime_ns
 
     def digest(self, file: Any) -> Found:
         position = None if file.closed else file.tell()
@@ -320,8 +338,6 @@ def temporary_directory(name: str, attributes: dict[str, Any]) -> Any:
 
 
 def _no_finalizer() -> Any:
-    import weakref
-
     made = weakref.finalize(tempfile, int)
     made.detach()
     return made
