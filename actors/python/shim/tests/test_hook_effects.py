@@ -60,3 +60,42 @@ def test_a_hook_prints_logs_and_warns_only_when_the_notebook_calls_it(tmp_path):
         assert session.run("logging.root.handlers, open('log').read()") == "([], '')"
         called = session.attempt("pickle.dumps(it);")
         assert called.text == "saving\n" and "WARNING:root:saving" in called.stderr
+
+
+LAZY = """
+ROWS = [1]
+class Query:
+    def __init__(self): self._result = None
+    def _fetch(self):
+        if self._result is None: self._result = list(ROWS)
+    def __iter__(self):
+        self._fetch()
+        return iter(self._result)
+    def __getstate__(self):
+        self._fetch()
+        return {**self.__dict__, "version": 1}
+    def __setstate__(self, state):
+        assert state["version"] == 1
+        self.__dict__.update(state)
+class Writer:
+    def __init__(self): self.pending, self.batches = [], []
+    def flush(self):
+        if self.pending: self.batches.append(self.pending); self.pending = []
+    def __getstate__(self):
+        self.flush()
+        return self.__dict__.copy()
+class Packed:
+    def __init__(self): self.rows, self.text = [1, 2], None
+    def pack(self): self.text = repr(self.rows)
+    def __getstate__(self):
+        self.pack()
+        return {**self.__dict__, "rows": None}
+    def __setstate__(self, state): self.rows, self.text = eval(state["text"]), state["text"]
+"""
+
+
+@pytest.mark.parametrize("count", [1, pytest.param(1500, marks=pytest.mark.heavy)])
+def test_a_lazy_object_does_its_work_only_when_the_notebook_asks(tmp_path, count):
+    making = f"queries = [lib.Query() for _ in range({count})]; writer, packed = lib.Writer(), lib.Packed(); writer.pending.append(1)"
+    asking = "{tuple(it) for it in queries}, writer.pending, writer.batches, packed.rows"
+    check_beside_plain([with_library(tmp_path, LAZY), making, "len(queries)", MOVE, CRASH, "lib.ROWS.append(2)", asking, MOVE, asking])

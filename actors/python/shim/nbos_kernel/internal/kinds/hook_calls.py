@@ -1,10 +1,12 @@
 """Calls the pickle hooks of other people's classes. A plain kernel would not, so the call has to leave no trace.
 
 Some hooks print or log. Others say ``state = self.__dict__`` where they mean a copy, and then delete from the living object.
+A few first let a lazy object do its work, as a query set of Django runs its query.
 """
 
 from __future__ import annotations
 
+import copyreg
 import dis
 import functools
 import inspect
@@ -17,8 +19,9 @@ from contextlib import ExitStack, contextmanager
 from types import CodeType, FunctionType
 from typing import Any, NamedTuple
 
-from nbos_kernel.internal.objects import folding
+from nbos_kernel.internal.objects import folding, layouts
 from nbos_kernel.kinds import instances
+from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.settings import statements
@@ -27,6 +30,8 @@ from nbos_kernel.settings.modules import is_made_here
 _HOOKS = ("__reduce_ex__", "__reduce__", "__getstate__")
 # The state lies so many tuples and dictionaries deep in a reduce value.
 _LEVELS = 3
+# A hook with one of these steps or names changes what it passes on.
+_ALTERS = frozenset("STORE_ATTR STORE_SUBSCR DELETE_ATTR DELETE_SUBSCR GET_ITER pop setattr super".split())
 # Kinds enter a function here that gives the same answer as the slow hook of a compiled class.
 QUICK: dict[type, Callable[[Any], Any]] = {}
 
@@ -45,6 +50,8 @@ def reduce_value(obj: Any, protocol: int = 5) -> Any:
         return obj.__reduce_ex__(protocol)
     if cls in QUICK:
         return QUICK[cls](obj)
+    if (texts := _forces_and_passes(cls)) is not None and texts.isdisjoint(vars(obj)):
+        return copyreg.__newobj__, (cls,), dict(vars(obj)), None, None, rebuild.set_state  # type: ignore[attr-defined]
     if (edits := _edits(cls)) is None or type(own := instances.attributes_of(obj)) is not dict:
         return SILENCE.call(obj, protocol)
     before, answer = own.copy(), None
@@ -67,7 +74,7 @@ def methods(cls: type, starts: tuple[str, ...]) -> Iterator[tuple[CodeType, list
             method = method.fset if type(method) is property else getattr(method, "__func__", method)
             if type(method) is FunctionType:
                 code = getattr(inspect.unwrap(method), "__code__", method.__code__)
-                yield code, [it for it in dis.get_instructions(code) if it.opname != "EXTENDED_ARG"]
+                yield code, _steps(code)
                 work += [it for it in code.co_names if it not in seen]
                 seen.update(code.co_names)
 
@@ -85,6 +92,50 @@ def _edits(cls: type) -> _Edits | None:
         return None
     texts = {it for code, _ in found for it in statements.constants(code) if type(it) is str}
     return _Edits(texts, {it.argval for it in steps if it.opname in ("STORE_ATTR", "DELETE_ATTR")})
+
+
+@functools.lru_cache(maxsize=4096)
+def _forces_and_passes(cls: Any) -> set[Any] | None:
+    """The constants of a ``__getstate__`` that calls a method for its effect, and then gives all attributes as they are.
+
+    The attributes from before that call are as good a copy, provided that ``__setstate__`` only takes them. To observe the effect
+    would be to cause it, so the byte code has to tell.
+    """
+    get, put = (inspect.getattr_static(cls, it, None) for it in ("__getstate__", "__setstate__"))
+    is_usual = cls.__reduce_ex__ is object.__reduce_ex__ and cls.__reduce__ is object.__reduce__ and cls.__new__ is object.__new__
+    if type(get) is not FunctionType or not is_usual or not layouts.is_only_attributes(cls) or layouts.to_compare(cls).slots:
+        return None
+    if put is not None and (type(put) is not FunctionType or _alters(put.__code__) or _own_names(put.__code__) != {"__dict__"}):
+        return None
+    code = get.__code__
+    if _alters(code) or not (forced := _forced(code)) or _own_names(code) != {"__dict__", *forced}:
+        return None
+    return set(statements.constants(code))
+
+
+def _steps(code: CodeType) -> list[dis.Instruction]:
+    return [it for it in dis.get_instructions(code) if it.opname not in ("EXTENDED_ARG", "PRECALL")]
+
+
+def _alters(code: CodeType) -> bool:
+    return not _ALTERS.isdisjoint([*code.co_names, *(it.opname for it in _steps(code))])
+
+
+def _after_self(code: CodeType) -> list[list[dis.Instruction]]:
+    """The three steps after each use of the first argument."""
+    steps, own = _steps(code), code.co_varnames[:1]
+    loads = ((at, it.argval) for at, it in enumerate(steps) if "LOAD_FAST" in it.opname)
+    return [steps[at + 1 : at + 4] for at, names in loads if own == (names[-1:] if type(names) is tuple else (names,))]
+
+
+def _own_names(code: CodeType) -> set[Any]:
+    """The attributes that a method reads of its object. None stands for any other use."""
+    return {it[0].argval if it[0].opname in ("LOAD_ATTR", "LOAD_METHOD") else None for it in _after_self(code)}
+
+
+def _forced(code: CodeType) -> set[str]:
+    """The methods in statements such as ``self.evaluate()``."""
+    return {it[0].argval for it in _after_self(code) if len(it) == 3 and it[1].opname.startswith("CALL") and it[2].opname == "POP_TOP"}
 
 
 def _with_copy(answer: Any, own: dict[str, Any], levels: int) -> Any:
