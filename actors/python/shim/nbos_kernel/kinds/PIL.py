@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import ctypes
 import io
-import struct
+import pickle
 import sys
 from collections.abc import Callable
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from PIL import Image
 from xxhash import xxh3_128
 
+from nbos_kernel.internal.kinds import pixel_memory
 from nbos_kernel.internal.objects.layouts import DESCRIBERS
 from nbos_kernel.kinds import instances
 from nbos_kernel.kinds.files import carry
@@ -30,8 +29,6 @@ if TYPE_CHECKING:
 _SMALL, _PLAIN = 1 << 18, ATOMS | {dict}
 # A file with one frame has at most so many bytes. One with many frames may be far larger than memory, and stays on its disk.
 _HEAD, _MOST_A_PIXEL = 1 << 20, 8
-# These are the fields of each pen: its pixels, and whether it blends or may only read.
-_PENS = {"ImagingDraw": struct.Struct("P4xi"), "PixelAccess": struct.Struct("Pi")}
 
 
 class Picture(Kind):
@@ -58,16 +55,18 @@ class Pixels(Kind):
     def reduce(self, pickler: StatePickler, pixels: Any) -> Any:
         if Context.has_older_nodes:
             return pickler.ordinary(pixels)
-        parts = list[bytes]()
-        if all(pixels.size) and not _read(pixels, parts.append, pixels.mode):
+        mode, parts = pixels.mode, list[Any](map(pickle.PickleBuffer, pixel_memory.blocks(pixels)))
+        form = _as_in_memory(mode) if parts else mode
+        if not parts and all(pixels.size) and not _read(pixels, parts.append, form):
             return pickler.pin(pixels, "Pillow cannot read its pixels")
-        return core, (pixels.mode, pixels.size, b"".join(parts), pixels.mode[0] == "P" and _palette(pixels))
+        return core, (mode, pixels.size, form, parts, mode[0] == "P" and _palette(pixels))
 
     def state(self, pixels: Any, digest: Any) -> Any:
         mode, size, hasher = pixels.mode, pixels.size, xxh3_128()
-        is_whole = _read(pixels, hasher.update, _as_in_memory(mode))
+        prints = b"".join(map(digest, pixel_memory.blocks(pixels)))
+        is_whole = prints or _read(pixels, hasher.update, _as_in_memory(mode))
         palette = mode[0] == "P" and _palette(pixels)
-        return (mode, size, hasher.digest(), palette, sys.getrefcount(pixels)) if is_whole else None
+        return (mode, size, prints or hasher.digest(), palette, sys.getrefcount(pixels)) if is_whole else None
 
     def digest(self, pixels: Any) -> Found:
         hasher = xxh3_128()
@@ -79,18 +78,18 @@ class Pixels(Kind):
 class Pen(Kind):
     """The compiled part of an `ImageDraw`, and the result of ``image.load()``. Both hide the pixels that they write to."""
 
-    types = tuple(f"builtins.{it}" for it in _PENS)
+    types = tuple(f"builtins.{it}" for it in pixel_memory.PENS)
 
     def children(self, pen: Any) -> tuple[Any, ...]:
-        return _parts_of(pen)[:1] if _ARE_PENS_KNOWN else ()
+        return pixel_memory.parts_of(pen)[:1]
 
     def reduce(self, pickler: StatePickler, pen: Any) -> Any:
-        if Context.has_older_nodes or not _ARE_PENS_KNOWN:
+        if Context.has_older_nodes or not (parts := pixel_memory.parts_of(pen)):
             return pickler.ordinary(pen)
-        return pen_over, (type(pen).__name__, *_parts_of(pen))
+        return pen_over, (type(pen).__name__, *parts)
 
     def digest(self, pen: Any) -> Found:
-        return type(pen).__name__, list(zip((".pixels", ".flag"), _parts_of(pen))) if _ARE_PENS_KNOWN else []
+        return type(pen).__name__, list(zip((".pixels", ".flag"), pixel_memory.parts_of(pen)))
 
 
 class Font(Kind):
@@ -138,23 +137,6 @@ def _palette(pixels: Any) -> tuple[bytes, str]:
         return pixels.getpalette(mode), mode
 
 
-def _fields(pen: Any) -> tuple[int, ...]:
-    fields = _PENS[type(pen).__name__]
-    return fields.unpack(ctypes.string_at(id(pen) + object.__basicsize__, fields.size))
-
-
-def _parts_of(pen: Any) -> tuple[Any, int]:
-    address, flag = _fields(pen)
-    return ctypes.cast(address, ctypes.py_object).value, flag
-
-
-def _are_pens_known() -> bool:
-    pixels = Image.new("RGB", (1, 1)).im
-    with suppress(Exception):  # another version may make them in another way
-        return all(_fields(pen_over(name, pixels, flag)) == (id(pixels), flag) for name in _PENS for flag in (0, 1))
-    return False
-
-
 def _holders(image: Any) -> tuple[Any, ...]:
     return sys.getrefcount(vars(image)), sys.getrefcount(vars(image).get("_im")), type(vars(image).get("_im"))
 
@@ -174,8 +156,8 @@ def _as_in_memory(mode: str) -> str:
 
 
 @stored("PIL.core")
-def core(mode: str, size: tuple[int, int], content: bytes, palette: Any) -> Any:
-    image = Image.frombytes(mode, size, content)
+def core(mode: str, size: tuple[int, int], form: str, parts: list[Any], palette: Any) -> Any:
+    image = Image.frombytes(mode, size, b"".join(parts), "raw", form)
     if palette:
         image.putpalette(*palette)
         image.load()
@@ -184,7 +166,7 @@ def core(mode: str, size: tuple[int, int], content: bytes, palette: Any) -> Any:
 
 @stored("PIL.pen_over")
 def pen_over(name: str, pixels: Any, flag: int) -> Any:
-    return pixels.pixel_access(flag) if name == "PixelAccess" else Image.core.draw(pixels, flag)
+    return pixel_memory.make_pen(name, pixels, flag)
 
 
 @stored("PIL.with_palette")
@@ -202,7 +184,6 @@ def small(content: bytes, mode: str, width: int, height: int, *attributes: Any) 
     return image
 
 
-_ARE_PENS_KNOWN = _are_pens_known()
 _PRIVATE = _holders(Image.new("L", (1, 1)))
 if _PRIVATE[-1] is not type(None):  # before Pillow 11 the pixels have another name
     DESCRIBERS[Image.Image] = describe

@@ -6,6 +6,7 @@ import codecs
 import gc
 import io
 import os
+import pickle
 import tempfile
 import weakref
 from collections.abc import Callable, Iterable
@@ -29,12 +30,13 @@ if TYPE_CHECKING:
 _BUFFERED = (io.BufferedReader, io.BufferedWriter, io.BufferedRandom)
 _OF_ONE_PROCESS = "a temporary file belongs to one process"
 _LARGEST = 64 << 20  # bytes of a text file that is read once more to find out where its reader is
+_ONE_READ = 1 << 30  # Linux reads less than two gigabytes in one call
 _CARRIED: weakref.WeakSet[Any] = weakref.WeakSet()
 
 
 def carry(file: io.BufferedReader, most: int) -> None:
     """From now on this file travels with its content, unless it has more bytes. Its copies read from memory."""
-    if 0 < _size(file) <= most:
+    if 0 < _size(file) <= min(most, _ONE_READ):
         _CARRIED.add(file)
 
 
@@ -55,9 +57,7 @@ class OpenFile(Kind):
         if file.closed:  # the pipe of a process has no mode
             return closed, (type(file), name if isinstance(name, (str, bytes, int)) else "", getattr(file, "mode", None), *_codec(file))
         if file in _CARRIED:
-            content = io.BytesIO(os.pread(file.fileno(), _size(file), 0))
-            vars(content).update(name=name, mode=mode)
-            return buffered, (type(file), content, io.DEFAULT_BUFFER_SIZE, file.tell(), None)
+            return carried, (pickle.PickleBuffer(os.pread(file.fileno(), _size(file), 0)), name, file.tell())
         path = path_of(file, name)
         if path is None:
             return pickler.pin(file, "it is not a regular file")
@@ -276,6 +276,13 @@ def opened(variable: str, cls: type, path: str, name: str, mode: str, position: 
         made.mode = mode
     made.seek(position)
     return made
+
+
+@stored("files.carried")
+def carried(content: Any, name: str | bytes, position: int) -> Any:
+    under = io.BytesIO(content)
+    vars(under).update(name=name, mode="rb")
+    return buffered(io.BufferedReader, under, io.DEFAULT_BUFFER_SIZE, position, None)
 
 
 @stored("files.closed_in_memory")

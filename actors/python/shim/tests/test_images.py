@@ -1,8 +1,13 @@
-"""Pillow reads only the head of a file until somebody wants the pixels. Its pickle hook would decode them all."""
+"""Pillow reads only the head of a file until somebody wants the pixels, and then keeps them in compiled code."""
+
+import random
 
 import pytest
 from beside import CRASH, MOVE, check_beside_plain
 from moving import moving
+from PIL import Image
+
+from nbos_kernel.internal.kinds import pixel_memory
 
 FILES = """import io, os, zipfile, numpy as np
 from PIL import Image, ImageSequence
@@ -70,14 +75,30 @@ image = picture(1); pen, font, pixels = ImageDraw.Draw(image, 'RGBA'), ImageFont
 
 
 @pytest.mark.heavy
-def test_pixels_of_each_mode_move():
-    making = """images = [picture(1).convert(it) for it in '1 L LA P PA I I;16 F RGBA RGBa RGBX CMYK YCbCr HSV'.split() if it not in 'I;16 RGBa']
-images += [Image.new('I;16', (2, 2), 300), Image.new('RGBa', (2, 2), (1, 2, 3, 4)), Image.new('L', (0, 3)), Image.new('I', (1, 1), -5)]
+@pytest.mark.parametrize("size", [(9, 7), (501, 300)])
+def test_pixels_of_each_mode_move(size):
+    making = f"""images = [picture(1, {size}).convert(it) for it in '1 L LA P PA I F RGB RGBA RGBX CMYK YCbCr HSV'.split()]
+images += [Image.new('I;16', {size}, 300), Image.new('RGBa', {size}, (1, 2, 3, 4)), Image.new('L', (0, 3)), Image.new('I', {size}, -5)]
 fixed = Image.fromarray(np.ones((3, 3), 'u1')).load()"""
-    look = "try: fixed[0, 0] = 1\nexcept ValueError as error: print(error)\n[(it.mode, hash(tuple(it.tobytes())), it.getbbox()) for it in images]"
+    look = "try: fixed[0, 0] = 1\nexcept ValueError as error: print(error)\n[(it.mode, hash(tuple(it.tobytes())), it.getpalette()) for it in images]"
     check_beside_plain([FILES, making, MOVE, look, CRASH, look])
 
 
 @pytest.mark.heavy
 def test_an_image_with_a_compiled_decoder_moves():
     check_beside_plain([FILES, "picture(1).save('a.webp'); image = Image.open('a.webp')", CRASH, "image.format, total(image)"])
+
+
+@pytest.mark.parametrize("mode, size, count", [("L", (333, 777), 1), ("I;16", (1, 40_000), 1), ("F", (999, 99), 1), ("RGBA", (3001, 3000), 3)])
+def test_the_blocks_of_an_image_are_its_pixels(mode, size, count):
+    content = random.Random(0).randbytes(len(Image.new(mode, size).tobytes()))
+    blocks = pixel_memory.blocks(Image.frombytes(mode, size, content).im)
+    assert len(blocks) == count and b"".join(blocks) == content
+
+
+def test_each_write_to_large_images_is_safe_at_the_reply():
+    making = """picture(1, (901, 700)).convert('L').save('a.bmp'); flipped = Image.open('a.bmp'); flipped.load()
+photos = [picture(1, (3000, 2000)), picture(2, (400, 300)).quantize()]; pixels = photos[0].load()"""
+    look = "[total(it.convert('RGB')) for it in (*photos, flipped)]"
+    writes = "pixels[2999, 1999] = pixels[0, 0] = 7", "photos[1].putpalette(bytes(range(256)) * 3)", "photos[0].putalpha(9)"
+    check_beside_plain([FILES, making, *(it for write in writes for it in ("len(photos)", write, CRASH, look))])
