@@ -75,6 +75,15 @@ COMPILED: dict[str, tuple[str, tuple[str, ...]]] = {
         "import faiss; index = faiss.IndexFlatL2(250); index.add(np.random.rand(100_000, 250))",
         ("index.ntotal", "index.add(np.random.rand(1, 250))"),
     ),
+    "ten photos of 12 megapixels": (
+        "from PIL import Image; photos = [Image.new('RGB', (4000, 3000), n) for n in range(10)]",
+        ("photos[3].size", "photos[3].putpixel((0, 0), np.random.randint(1 << 24))"),
+    ),
+    "200 such photos that are only opened": (
+        "from PIL import Image; Image.radial_gradient('L').resize((4000, 3000)).save('a.jpg')\n"
+        "photos = [Image.open('a.jpg') for _ in range(200)]",
+        ("photos[3].size",),
+    ),
 }
 FIGURES = ("df[0].plot()", "df.hist()", "df[0].plot.bar()")
 PARTICLES = """

@@ -80,7 +80,9 @@ def test_pixels_of_each_mode_move(size):
     making = f"""images = [picture(1, {size}).convert(it) for it in '1 L LA P PA I F RGB RGBA RGBX CMYK YCbCr HSV'.split()]
 images += [Image.new('I;16', {size}, 300), Image.new('RGBa', {size}, (1, 2, 3, 4)), Image.new('L', (0, 3)), Image.new('I', {size}, -5)]
 fixed = Image.fromarray(np.ones((3, 3), 'u1')).load()"""
-    look = "try: fixed[0, 0] = 1\nexcept ValueError as error: print(error)\n[(it.mode, hash(tuple(it.tobytes())), it.getpalette()) for it in images]"
+    look = """try: fixed[0, 0] = 1
+except ValueError as error: print(error)
+[(it.mode, hash(tuple(it.tobytes())), it.getpalette()) for it in images]"""
     check_beside_plain([FILES, making, MOVE, look, CRASH, look])
 
 
@@ -89,7 +91,9 @@ def test_an_image_with_a_compiled_decoder_moves():
     check_beside_plain([FILES, "picture(1).save('a.webp'); image = Image.open('a.webp')", CRASH, "image.format, total(image)"])
 
 
-@pytest.mark.parametrize("mode, size, count", [("L", (333, 777), 1), ("I;16", (1, 40_000), 1), ("F", (999, 99), 1), ("RGBA", (3001, 3000), 3)])
+@pytest.mark.parametrize(
+    "mode, size, count", [("L", (333, 777), 1), ("I;16", (1, 40_000), 1), ("F", (999, 99), 1), ("RGBA", (3001, 3000), 3)]
+)
 def test_the_blocks_of_an_image_are_its_pixels(mode, size, count):
     content = random.Random(0).randbytes(len(Image.new(mode, size).tobytes()))
     blocks = pixel_memory.blocks(Image.frombytes(mode, size, content).im)

@@ -119,3 +119,10 @@ def test_an_attribute_of_the_namespace_is_a_variable(tmp_path, making, cell):
         session.run(with_library(tmp_path, LIBRARY), making, "rows = [[0] for _ in range(5000)]", cell)
         session.crash()
         assert session.run("rows[9]") == "[7]"
+
+
+def test_the_report_has_the_time_before_the_code():
+    with moving() as session:
+        session.run("import json; rows = [[it] for it in range(2000)]")
+        last = session.run("json.dumps(rows);", "%nbos why").splitlines()[-1]
+        assert "earlier state" in last and float(last.split()[2].replace(",", "")) > 0

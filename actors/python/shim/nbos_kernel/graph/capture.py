@@ -31,6 +31,7 @@ from nbos_kernel.internal.kinds.identities import IDENTITIES
 from nbos_kernel.internal.objects.plugins import PLUGINS
 from nbos_kernel.internal.settings.held_code import Held
 from nbos_kernel.internal.settings.set_ups import libraries_of_magics
+from nbos_kernel.internal.settings.stopwatch import BEFORE_CODE
 from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.kind import Kind
 from nbos_kernel.packages import environment
@@ -101,6 +102,7 @@ class Capture:
     def begin(self) -> Plan:
         """A new cell; its statements are added to the plan as IPython runs them."""
         self._plan, self._before, self._before_reads, self._beyond = Plan(), set(), set(), set()
+        BEFORE_CODE.reset()
         self._unnamed.begin()
         self._plain.begin()
         self._began, self._session.may_scan = time.perf_counter(), self._session.stale.is_understood
@@ -137,6 +139,10 @@ class Capture:
     def planned(self) -> None:
         """The plan has grown and its code is about to run: note what that code can reach as things
         are now, and what the groups that came from elsewhere look like in our own bytes."""
+        with BEFORE_CODE:
+            self._note_reach()
+
+    def _note_reach(self) -> None:
         session = self._session
         reads: set[str] = set()
         self._plan.names |= session.history.behind(self._plan.names)

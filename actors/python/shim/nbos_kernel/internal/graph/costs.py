@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
 from nbos_kernel.graph.groups import Groups
+from nbos_kernel.internal.settings.stopwatch import BEFORE_CODE
 from nbos_kernel.settings import modules
 from nbos_kernel.wire.chunks import Chunks
 from nbos_kernel.wire.delta import Delta
@@ -24,12 +25,13 @@ class Costs:
         self._sent: Counter[str] = Counter()
         self._start = time.perf_counter_ns()
         self._total: int | None = None
+        self._before = 0
         self._rows: list[tuple[int, int, list[str], str]] = []
 
     def begin(self) -> None:
         self._nanoseconds.clear()
         self._sent.clear()
-        self._start = time.perf_counter_ns()
+        self._start, self._before = time.perf_counter_ns(), BEFORE_CODE.nanoseconds
 
     @contextmanager
     def of(self, members: Iterable[str]) -> Iterator[None]:
@@ -61,4 +63,5 @@ class Costs:
             change = f"{sent / 1e3:,.1f} kB sent" if sent else "unchanged"
             lines.append(f"{took / 1e6:10,.1f} ms {change:>18}  {', '.join(names[:_NAMES])}{', …' * (len(names) > _NAMES)} ({reason})")
         rest = self._total - sum(row[0] for row in rows)
-        return "\n".join([*lines, f"{rest / 1e6:10,.1f} ms {'':18}  other variables, settings of libraries, files"])
+        lines.append(f"{rest / 1e6:10,.1f} ms {'':18}  other variables, settings of libraries, files")
+        return "\n".join([*lines, f"It took {self._before / 1e6:,.1f} ms more to note the earlier state of variables and libraries."])

@@ -26,6 +26,7 @@ from nbos_kernel.internal.settings.late_tables import LateTables
 from nbos_kernel.internal.settings.own_code import OwnCode, Piece, copy_of
 from nbos_kernel.internal.settings.referred import Referred
 from nbos_kernel.internal.settings.set_ups import SetUps, libraries_of_magics
+from nbos_kernel.internal.settings.stopwatch import BEFORE_CODE
 from nbos_kernel.internal.settings.verdicts import Evidence
 from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.objects.libraries import KNOWN, library_of
@@ -93,7 +94,8 @@ class Observer:
     def guarded(self, step: Callable[..., None], *arguments: Any) -> None:
         try:
             if threading.current_thread() is threading.main_thread():
-                step(*arguments)
+                with BEFORE_CODE:
+                    step(*arguments)
         except Exception as error:  # noqa: BLE001 - objects of libraries are asked in there
             self.errors.append(error)
 
