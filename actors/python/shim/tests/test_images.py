@@ -87,8 +87,11 @@ except ValueError as error: print(error)
 
 
 @pytest.mark.heavy
-def test_an_image_with_a_compiled_decoder_moves():
-    check_beside_plain([FILES, "picture(1).save('a.webp'); image = Image.open('a.webp')", CRASH, "image.format, total(image)"])
+@pytest.mark.parametrize("name", ["a.webp", "a.avif"])
+def test_an_image_with_a_compiled_decoder_moves(name):
+    opening = f"picture(1).save({name!r}); image = Image.open({name!r})\nwith Image.open({name!r}) as left: pass"
+    look = "image.format, [total(it) for it in ImageSequence.Iterator(image)], total(left)"
+    check_beside_plain([FILES, opening, CRASH, look, MOVE, look])
 
 
 @pytest.mark.parametrize(

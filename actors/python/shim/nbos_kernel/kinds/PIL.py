@@ -42,11 +42,11 @@ class Picture(Kind):
             rest = {name: it for name, it in vars(image).items() if name not in ("im", "_im", "map", "palette")}
             return reduced if len(reduced) < 3 else (*reduced[:2], (None, reduced[2], rest), None, None, set_whole)
         _secure_source(image)
-        own = {name: None if name == "map" else it for name, it in instances.all_attributes(image).items()}
+        own = instances.all_attributes(image) | dict.fromkeys(_spent(image))
         return instances.instance, (type(image), object), (None, None, own), None, None, set_whole
 
     def digest(self, image: Any) -> Found:
-        return f"image {image.mode} {image.size}", attributes(image, frozenset({"map"}))
+        return f"image {image.mode} {image.size}", attributes(image, _spent(image))
 
 
 class Pixels(Kind):
@@ -105,15 +105,23 @@ class Font(Kind):
         return instances.instance, (type(font), object), (None, state, rest), None, None, set_whole
 
 
+def _spent(image: Any) -> frozenset[str]:
+    """These attributes have given the pixels, and no copy needs them."""
+    own = vars(image)
+    return frozenset(own.keys() & ({"map", "_decoder"} if own.get("n_frames") == 1 else {"map"}))
+
+
 def _secure_source(image: Any) -> None:
     """The pixels that are still to be read must not depend on a file, which may be gone before a copy needs it."""
     own = vars(image)
     file, has_pixels = own.get("fp"), own.get("_im", own.get("im")) is not None
-    if file is None or (has_pixels and not own.get("tile")) or getattr(file, "closed", False):
+    is_open = file is not None and not getattr(file, "closed", False)
+    is_own = type(file) is io.BufferedReader and own.get("_exclusive_fp")
+    if has_pixels and not own.get("tile"):
         return
-    if "_decoder" in own or not (type(file) is io.BytesIO or (type(file) is io.BufferedReader and own.get("_exclusive_fp"))):
+    if "_decoder" in own or (is_open and not is_own and type(file) is not io.BytesIO):
         image.load()
-    elif type(file) is io.BufferedReader and not has_pixels:
+    elif is_open and is_own and not has_pixels:
         carry(file, _HEAD + _MOST_A_PIXEL * image.width * image.height)
 
 
