@@ -8,7 +8,7 @@ from moving import moving
 
 # SWIG makes the class of its pointers in this way, in a module without a file.
 LIBRARY = """
-import ctypes as c, sys, types
+import ctypes as c, os, pathlib, sys, types
 class _Spec(c.Structure):
     _fields_ = [('name', c.c_char_p), ('size', c.c_int), ('item', c.c_int), ('flags', c.c_uint), ('slots', c.c_void_p)]
 _slots = (c.c_size_t * 4)(58, c.cast(c.pythonapi.PyObject_GenericGetAttr, c.c_void_p).value)
@@ -50,26 +50,67 @@ class Late(ByAddress):
         self.at = self.at or (number and _libc.calloc(1, 8)) or None
         return super().add(number) if self.at else 0
     def __getstate__(self): return {'this': self.add(0), 'version': self.version}
+
+class ByText(ByAddress):
+    def __init__(self): self.key = hex(_libc.calloc(1, 8))
+    at = property(lambda self: int(self.key, 16))
+
+class ByFile:
+    def __init__(self): self.__setstate__({'content': b'0'})
+    def add(self, number):
+        (file := pathlib.Path(self.path)).write_text(str(total := int(file.read_text()) + number))
+        return total
+    def __getstate__(self): return {**vars(self), 'content': pathlib.Path(self.path).read_bytes()}
+    def __setstate__(self, state):
+        self.path = os.urandom(8).hex()
+        pathlib.Path(self.path).write_bytes(state['content'])
+
+class Passed(ByIndex):
+    def __getstate__(self): return {**vars(self), 'this': self.add(0)}
+
+class ByPosition(ByIndex):
+    def __getstate__(self): return self.index, self.add(0)
+    def __setstate__(self, state): self.__init__(); self.add(state[1])
+
+class Rare(Late):
+    def __setstate__(self, state): self.__init__(); self.add(1); self.add(-1); self.add(state['this'])
+
+def among_unused():
+    (used := Rare()).add(1); used.add(-1)
+    return types.SimpleNamespace(first=Rare(), add=used.add, last=Rare())
+
+calls = []
+class Url:
+    def __init__(self, text): self.scheme, self.host = text.split('://')
+    def __reduce__(self): return calls.append(1) or Url, (f'{self.scheme}://{self.host}',)
+
+class Named:
+    def __init__(self, name): self.name, self.count, self.items = name, 1, [1, 2]
+    def __getstate__(self): return calls.append(1) or (self.name, self.count, self.items)
+    def __setstate__(self, state): self.name, self.count, self.items = state
+
+class Packed(Named):
+    def __getstate__(self): return calls.append(1) or (self.name, self.count, bytes(self.items))
 """
-CLASSES = "(lib.Sum, lib.ByAddress, lib.ByIndex, lib.ByCall, lib.Late)"
+WRAPPERS = "Sum ByAddress ByIndex ByCall Late ByText ByFile Passed ByPosition among_unused".split()
 
 
 @pytest.mark.parametrize("neighbours", [0, 100, 900, 5000])
 def test_a_change_behind_a_handle_is_safe_at_the_reply(tmp_path, neighbours):
     """Each wrapper is in a group of its own, whose seal no other one breaks."""
-    made = f"class A: pass\na, b, c, d, e = ([cls(), *(A() for _ in range({neighbours}))] for cls in {CLASSES})"
-    read, change = (f"[it[0].add({number}) for it in (a, b, c, d, e)]" for number in (0, 5))
+    made = "\n".join(["class A: pass", *(f"{it} = [lib.{it}(), *(A() for _ in range({neighbours}))]" for it in WRAPPERS)])
+    read, change = (f"[it[0].add({number}) for it in ({', '.join(WRAPPERS)})]" for number in (0, 5))
     with moving() as session:
         session.run(with_library(tmp_path, LIBRARY), made)
         for total in 10, 20:
             session.run(read, read, change, read, read, change)
             session.crash()
-            assert session.run(read) == str([total] * 5)
+            assert session.run(read) == str([total] * len(WRAPPERS))
             session.move()
         assert session.pinned() == []
 
 
-@pytest.mark.parametrize("cls", ["Sum", "ByAddress", "ByIndex"])
+@pytest.mark.parametrize("cls", ["Sum", "ByAddress", "ByIndex", "ByText", "Passed"])
 def test_a_change_among_many_wrappers_is_safe_in_a_process_that_has_only_loaded_them(tmp_path, cls):
     with moving() as session:
         session.run(with_library(tmp_path, LIBRARY), f"many = [lib.{cls}() for _ in range(2000)]")
@@ -77,6 +118,13 @@ def test_a_change_among_many_wrappers_is_safe_in_a_process_that_has_only_loaded_
             session.run("many[1500].add(5)")
             session.crash()
         assert session.run("many[1500].add(0)") == "10"
+
+
+def test_a_hook_that_only_passes_or_converts_attributes_is_not_called_for_a_read(tmp_path):
+    made = "it = [cls('a://b') for cls in (lib.Url, lib.Named, lib.Packed) for _ in range(100)]"
+    with moving() as session:
+        session.run(with_library(tmp_path, LIBRARY), made, "len(it)", "len(it)", "before = len(lib.calls)", "len(it)")
+        assert session.run("len(lib.calls) - before") == "0"
 
 
 def test_a_wrapper_without_hooks_is_pinned_at_once(tmp_path):

@@ -360,10 +360,10 @@ class Walker:
                     self._ahead.discard(id(obj))
                 walked[cls].append(obj)
                 facts.weight += 1
+                handles.note(obj)
                 if cls not in has_destructor:
                     has_destructor[cls] = speaks_at_its_end(cls)
                     self.has_class(cls)
-                    handles.note(obj)
                     facts.speaks |= has_destructor[cls]
                     facts.has_sets |= issubclass(cls, (set, frozenset))
                 if has_destructor[cls]:

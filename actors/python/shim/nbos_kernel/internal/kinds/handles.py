@@ -1,6 +1,6 @@
-"""A *handle* is a number that stands for state in compiled code. The attributes of its wrapper do not show a change of that state.
+"""A *handle* is a number or a text that stands for state outside Python. The attributes of its wrapper do not show a change of that state.
 
-A library's pickle hook gives the state in place of the number. So one instance shows whether seals have to ask the hooks of its class.
+A library's pickle hook gives the state, and a copy gets a new handle. So a hook's answer shows whether seals have to ask its class.
 """
 
 from __future__ import annotations
@@ -12,32 +12,69 @@ from typing import Any
 from nbos_kernel.internal.kinds import hook_calls
 from nbos_kernel.internal.objects import layouts
 from nbos_kernel.kinds import instances, pickle_hooks
+from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.kind import known
 from nbos_kernel.objects.libraries import library_of
 
-# Each class stands with the names of the numbers that an instance had, because a wrapper may get its handle late.
+# Each class stands with the names of the numbers and texts that an instance had, because only some instances may have a handle.
 _TRIED: set[tuple[Any, ...]] = set()
+# The set is emptied at this size, because the names may be data.
+_MOST = 4096
+# An answer is read so many containers deep.
+_LEVELS = 4
+_CONTAINERS = (tuple, list, dict)
 
 
 def note(obj: Any) -> None:
-    """The walk has met its first instance of this class."""
+    """The walk has met this instance."""
     cls: Any = type(obj)
     hooks, by_type = pickle_hooks.of(cls), copyreg.dispatch_table.get(cls)
-    if not ((hooks and hooks.pickles) or (by_type and library_of(by_type))) or known(cls).reduce or not layouts.is_all_python(cls):
+    if not ((hooks and hooks.pickles) or (by_type and library_of(by_type))) or known(cls).reduce or cls in layouts.WITH_HANDLES:
         return
     with suppress(Exception):  # the pickler deals with the errors of a hook
-        numbers = {name: it for name, it in instances.all_attributes(obj).items() if type(it) is int and not pickle_hooks.is_derived(name)}
-        if numbers and cls not in layouts.WITH_HANDLES and (cls, *numbers) not in _TRIED:
-            _TRIED.add((cls, *numbers))
-            if _replaces(cls, numbers, by_type(obj) if by_type else hook_calls.reduce_value(obj)):
-                layouts.WITH_HANDLES.add(cls)
+        attributes = instances.all_attributes(obj)
+        names = [name for name, it in attributes.items() if type(it) is int or type(it) is str]
+        if not names or (cls, *names) in _TRIED:
+            return
+        if len(_TRIED) >= _MOST:
+            _TRIED.clear()
+        _TRIED.add((cls, *names))
+        if layouts.is_all_python(cls) and _has_handle(cls, attributes, by_type(obj) if by_type else hook_calls.reduce_value(obj)):
+            layouts.WITH_HANDLES.add(cls)
 
 
-def _replaces(cls: type, numbers: dict[str, int], answer: Any) -> bool:
+def _has_handle(cls: type, attributes: dict[str, Any], answer: Any) -> bool:
+    if type(answer) is not tuple:
+        return False  # the object travels by its name
     arguments, state = answer[1], answer[2] if len(answer) > 2 else None
     tables = [it for it in (state if type(state) is tuple else (state,)) if type(it) is dict]
+    kept = {name: it for name, it in attributes.items() if not pickle_hooks.is_derived(name)}
+    missing = {name for name, it in kept.items() if not any(table.get(name, answer) is it for table in tables)}
+    # An attribute that is merely left out travels beside the answer.
+    renewed = pickle_hooks.computed_at_load(cls, answer[0]).union(*(missing.intersection(it) for it in tables))
+    suspects = {name: it for name, it in kept.items() if name in renewed and (type(it) is int or type(it) is str)}
     # Small numbers are often equal by chance, so a table counts only by its names.
-    unnamed = {it for it in pickle_hooks.contents((arguments, None if tables else state), 4) if type(it) is int}
-    missing = {name for name, it in numbers.items() if it not in unnamed and not any(table.get(name) is it for table in tables)}
-    # A number that is merely left out travels beside the answer.
-    return bool(missing) and not missing.isdisjoint(pickle_hooks.computed_at_load(cls, answer[0]).union(*tables))
+    unnamed = pickle_hooks.contents((arguments, None if tables else state), _LEVELS)
+    numbers = {it for it in unnamed if type(it) is int}
+    if any(type(it) is int and name in missing and it not in numbers for name, it in suspects.items()):
+        return True
+    given = pickle_hooks.contents((arguments, state), _LEVELS)
+    if not suspects or not _has_further_data(given, attributes):
+        return False
+    # The further data may be another form of an attribute, unless the answer has all of them as they are.
+    addresses = set(map(id, given))
+    is_whole = all(id(it) in addresses for it in kept.values() if type(it) not in ATOMS)
+    return is_whole or any(type(it) is str and id(it) not in addresses for it in suspects.values())
+
+
+def _has_further_data(given: list[Any], attributes: dict[str, Any]) -> bool:
+    own = pickle_hooks.contents(attributes, _LEVELS + 1)
+    addresses, texts = set(map(id, own)), [it for it in attributes.values() if type(it) is str and it]
+    further = [it for it in given if id(it) not in addresses and it is not None and not callable(it)]
+    if any(type(it) in _CONTAINERS and it and len(pickle_hooks.contents(it, 2)) == 1 for it in further):
+        return True  # it is too long to be read
+    # The text form of a value, such as a URL, contains its parts.
+    if any(type(it) not in _CONTAINERS and not (type(it) is str and any(part in it for part in texts)) for it in further):
+        return True
+    # Equal small numbers are one object, so only their count shows a further one.
+    return sum(type(it) is int for it in given) > sum(type(it) is int for it in own)
