@@ -8,7 +8,7 @@ from moving import moving
 
 # SWIG makes the class of its pointers in this way, in a module without a file.
 LIBRARY = """
-import ctypes as c, os, pathlib, sys, types
+import ctypes as c, os, pathlib, random, sys, types
 class _Spec(c.Structure):
     _fields_ = [('name', c.c_char_p), ('size', c.c_int), ('item', c.c_int), ('flags', c.c_uint), ('slots', c.c_void_p)]
 _slots = (c.c_size_t * 4)(58, c.cast(c.pythonapi.PyObject_GenericGetAttr, c.c_void_p).value)
@@ -54,6 +54,10 @@ class Late(ByAddress):
 class ByText(ByAddress):
     def __init__(self): self.key = hex(_libc.calloc(1, 8))
     at = property(lambda self: int(self.key, 16))
+
+class ByName(ByAddress):
+    def __init__(self): self.name = f'slot {random.SystemRandom().randrange(1, 99999)}'
+    at = property(lambda self: c.addressof(_table) + 8 * int(self.name[5:]))
 
 class ByFile:
     def __init__(self): self.__setstate__({'content': b'0'})
@@ -125,6 +129,15 @@ def test_a_hook_that_only_passes_or_converts_attributes_is_not_called_for_a_read
     with moving() as session:
         session.run(with_library(tmp_path, LIBRARY), made, "len(it)", "len(it)", "before = len(lib.calls)", "len(it)")
         assert session.run("len(lib.calls) - before") == "0"
+
+
+@pytest.mark.parametrize("cls", ["ByName", "ByFile"])
+def test_a_copy_with_another_text_as_its_handle_gets_no_second_try_without_hooks(tmp_path, cls):
+    with moving(NBOS_CHECK="on") as session:
+        session.run(with_library(tmp_path, LIBRARY), f"it = lib.{cls}(); it.add(5)")
+        session.move()
+        session.run("pass")
+        assert session.pinned() == ["it"] and "NB0905: variable 'it'" in session.notices[0]
 
 
 def test_a_wrapper_without_hooks_is_pinned_at_once(tmp_path):

@@ -16,6 +16,7 @@ from typing import Any
 from nbos_kernel.internal.audit import trust
 from nbos_kernel.internal.audit.description import STAYS, Describer, Description, Node, text_of
 from nbos_kernel.internal.audit.trust import package_of
+from nbos_kernel.internal.kinds import handles
 from nbos_kernel.internal.kinds.parts import ADDRESSES
 from nbos_kernel.objects import libraries
 from nbos_kernel.objects.classify import ATOMS, defines
@@ -82,6 +83,9 @@ class Comparison:
                 numbers = ((node.below.get(step), text_of(it)) for step, it in below if step[0] == "." and type(it) is int)
                 if any(isinstance(here, str) and here.isdecimal() and here != there for here, there in numbers):
                     return
+                if any(step[0] == "." and type(it) is str and node.below.get(step) != text_of(it) for step, it in below):
+                    if handles.has_one(pair[2]):
+                        return
                 yield node.cls
             pair = pair[4]
 

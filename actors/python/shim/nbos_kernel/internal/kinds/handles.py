@@ -39,11 +39,16 @@ def note(obj: Any) -> None:
         if len(_TRIED) >= _MOST:
             _TRIED.clear()
         _TRIED.add((cls, *names))
-        if layouts.is_all_python(cls) and _has_handle(cls, attributes, by_type(obj) if by_type else hook_calls.reduce_value(obj)):
+        if layouts.is_all_python(cls) and _shows_handle(cls, attributes, by_type(obj) if by_type else hook_calls.reduce_value(obj)):
             layouts.WITH_HANDLES.add(cls)
 
 
-def _has_handle(cls: type, attributes: dict[str, Any], answer: Any) -> bool:
+def has_one(obj: Any) -> bool:
+    note(obj)
+    return type(obj) in layouts.WITH_HANDLES
+
+
+def _shows_handle(cls: type, attributes: dict[str, Any], answer: Any) -> bool:
     if type(answer) is not tuple:
         return False  # the object travels by its name
     arguments, state = answer[1], answer[2] if len(answer) > 2 else None
