@@ -1,4 +1,4 @@
-"""Pillow reads only the head of a file until somebody wants the pixels, and then keeps them in compiled code."""
+"""Pillow reads only the head of a file until the notebook uses the pixels. Pillow then keeps these in compiled code."""
 
 import random
 

@@ -6,7 +6,7 @@ import time
 
 
 class Stopwatch:
-    """It runs inside ``with``, and counts nested blocks once."""
+    """A stopwatch adds up the time inside its ``with`` blocks, and counts nested blocks once."""
 
     def __init__(self) -> None:
         self.reset()
@@ -23,5 +23,5 @@ class Stopwatch:
         self.nanoseconds += 0 if self._depth else time.perf_counter_ns() - self._start
 
 
-# Only the main thread uses it.
+# Only the main thread uses this stopwatch.
 BEFORE_CODE = Stopwatch()
