@@ -59,6 +59,10 @@ class ByName(ByAddress):
     def __init__(self): self.name = f'slot {random.SystemRandom().randrange(1, 99999)}'
     at = property(lambda self: c.addressof(_table) + 8 * int(self.name[5:]))
 
+class ByBytes(ByAddress):
+    def __init__(self): self.key = _libc.calloc(1, 8).to_bytes(8, 'little')
+    at = property(lambda self: int.from_bytes(self.key, 'little'))
+
 class ByFile:
     def __init__(self): self.__setstate__({'content': b'0'})
     def add(self, number):
@@ -96,7 +100,7 @@ class Named:
 class Packed(Named):
     def __getstate__(self): return calls.append(1) or (self.name, self.count, bytes(self.items))
 """
-WRAPPERS = "Sum ByAddress ByIndex ByCall Late ByText ByFile Passed ByPosition among_unused".split()
+WRAPPERS = "Sum ByAddress ByIndex ByCall Late ByText ByBytes ByFile Passed ByPosition among_unused".split()
 
 
 @pytest.mark.parametrize("neighbours", [0, 100, 900, 5000])
@@ -131,7 +135,7 @@ def test_a_hook_that_only_passes_or_converts_attributes_is_not_called_for_a_read
         assert session.run("len(lib.calls) - before") == "0"
 
 
-@pytest.mark.parametrize("cls", ["ByName", "ByFile"])
+@pytest.mark.parametrize("cls", ["ByName", "ByBytes", "ByFile"])
 def test_a_copy_with_another_text_as_its_handle_gets_no_second_try_without_hooks(tmp_path, cls):
     with moving(NBOS_CHECK="on") as session:
         session.run(with_library(tmp_path, LIBRARY), f"it = lib.{cls}(); it.add(5)")

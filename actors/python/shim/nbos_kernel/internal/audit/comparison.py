@@ -83,7 +83,7 @@ class Comparison:
                 numbers = ((node.below.get(step), text_of(it)) for step, it in below if step[0] == "." and type(it) is int)
                 if any(isinstance(here, str) and here.isdecimal() and here != there for here, there in numbers):
                     return
-                if any(step[0] == "." and type(it) is str and node.below.get(step) != text_of(it) for step, it in below):
+                if any(step[0] == "." and type(it) in (str, bytes) and node.below.get(step) != text_of(it) for step, it in below):
                     if handles.has_one(pair[2]):
                         return
                 yield node.cls

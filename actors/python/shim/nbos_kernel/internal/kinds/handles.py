@@ -23,6 +23,8 @@ _MOST = 4096
 # An answer is read so many containers deep.
 _LEVELS = 4
 _CONTAINERS = (tuple, list, dict)
+# Bytes count as texts here.
+_HANDLES = (int, str, bytes)
 
 
 def note(obj: Any) -> None:
@@ -33,7 +35,7 @@ def note(obj: Any) -> None:
         return
     with suppress(Exception):  # the pickler deals with the errors of a hook
         attributes = instances.all_attributes(obj)
-        names = [name for name, it in attributes.items() if type(it) is int or type(it) is str]
+        names = [name for name, it in attributes.items() if type(it) in _HANDLES]
         if not names or (cls, *names) in _TRIED:
             return
         if len(_TRIED) >= _MOST:
@@ -57,7 +59,7 @@ def _shows_handle(cls: type, attributes: dict[str, Any], answer: Any) -> bool:
     missing = {name for name, it in kept.items() if not any(table.get(name, answer) is it for table in tables)}
     # An attribute that is merely left out travels beside the answer.
     renewed = pickle_hooks.computed_at_load(cls, answer[0]).union(*(missing.intersection(it) for it in tables))
-    suspects = {name: it for name, it in kept.items() if name in renewed and (type(it) is int or type(it) is str)}
+    suspects = {name: it for name, it in kept.items() if name in renewed and type(it) in _HANDLES}
     # Small numbers are often equal by chance, so a table counts only by its names.
     unnamed = pickle_hooks.contents((arguments, None if tables else state), _LEVELS)
     numbers = {it for it in unnamed if type(it) is int}
@@ -69,7 +71,7 @@ def _shows_handle(cls: type, attributes: dict[str, Any], answer: Any) -> bool:
     # The further data may be another form of an attribute, unless the answer has all of them as they are.
     addresses = set(map(id, given))
     is_whole = all(id(it) in addresses for it in kept.values() if type(it) not in ATOMS)
-    return is_whole or any(type(it) is str and id(it) not in addresses for it in suspects.values())
+    return is_whole or any(type(it) is not int and id(it) not in addresses for it in suspects.values())
 
 
 def _has_further_data(given: list[Any], attributes: dict[str, Any]) -> bool:
