@@ -136,3 +136,23 @@ def test_an_earlier_state_of_an_abstract_class_has_fewer_subclasses():
         assert session.run("Shape.register(int)", asked) == "[True, True, True, True]"
         assert session.here.apply(*earlier) == []
         assert session.run(asked) == "[True, True, False, False]"
+
+
+@pytest.mark.parametrize("wrapper", ["classmethod", "staticmethod"])
+def test_the_marks_of_a_decorator_stay_on_a_method_of_the_class(wrapper):
+    """pandera and pluggy find their methods by such marks."""
+    made = f"""
+checks = []
+def check(it):
+    it.checks, it.__doc__ = checks, "marked"
+    return it
+class A:
+    @check
+    @{wrapper}
+    def one(*it): return len(it)
+    @{wrapper}
+    def two(*it): pass
+"""
+    asking = "[(vars(it).get('checks') is checks, it.__doc__, it.__name__) for it in map(vars(A).get, ('one', 'two'))], A.one()"
+    changes = "check(vars(A)['two']); del vars(A)['one'].checks"
+    check_beside_plain([made, MOVE, asking, CRASH, asking, changes, CRASH, asking])

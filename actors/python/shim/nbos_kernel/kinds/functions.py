@@ -253,7 +253,13 @@ class Wrapped(Kind):
     exact = True
 
     def digest(self, wrapped: Any) -> Found:
-        return type(wrapped).__name__, [(".__func__", wrapped.__func__)]
+        return type(wrapped).__name__, [(".__func__", wrapped.__func__), *((f".{name}", it) for name, it in _marks(wrapped).items())]
+
+
+def _marks(wrapped: Any) -> dict[str, Any]:
+    """The attributes that a decorator has put on a `classmethod` or `staticmethod`, beside those that it takes from its function."""
+    usual = vars(type(wrapped)(wrapped.__func__))
+    return {name: it for name, it in vars(wrapped).items() if name not in usual or (usual[name] is not it and usual[name] != it)}
 
 
 class Property(Kind):
@@ -265,13 +271,14 @@ class Property(Kind):
 
 
 class Descriptor(Kind):
-    """A subclass, such as a library's ``classproperty``. Pickle refuses the fields of its base."""
+    """A subclass, such as a library's ``classproperty``. Pickle refuses the fields of its base, and drops the base's attributes."""
 
     types = (property, classmethod, staticmethod)
 
     def reduce(self, pickler: StatePickler, made: Any) -> Any:
         base: Any = next(it for it in self.types if issubclass(type(made), it))
-        if (own := pickler.singleton(made)) or type(made) is base or rebuild.Context.has_older_nodes:
+        is_bare = type(made) is base and (base is property or not _marks(made))
+        if (own := pickler.singleton(made)) or is_bare or rebuild.Context.has_older_nodes:
             return own or pickler.ordinary(made)
         fields = [vars(base)[name].__get__(made) for name in (("fget", "fset", "fdel") if base is property else ("__func__",))]
         return instances.instance, (type(made), base), (base, fields, instances.all_attributes(made)), None, None, set_descriptor
