@@ -63,3 +63,17 @@ x = [it for _ in range({count}) for it in three()]; t = list(map(torch.from_nump
 """
     change = "for it in x: it += 1\nprint([it[:2] for it in t[:3]])"
     check_beside_plain([making, change, CRASH, change, MOVE, change])
+
+
+@pytest.mark.heavy
+def test_weights_in_a_mapped_file_give_the_same_digits_after_a_move():
+    pytest.importorskip("torch")
+    made = """
+import torch
+torch.manual_seed(0)
+open("weights", "wb").write(bytes(20) + torch.randn(300, 300).numpy().tobytes())
+weights = torch.empty(0).set_(torch.UntypedStorage.from_file("weights", nbytes=360_020)[20:], 0, (300, 300))
+row, x = weights[1], torch.randn(1, 300)
+"""
+    asking = "row += 1; weights.data_ptr() % 64, (x @ weights.T).tolist(), (x @ weights).tolist()"
+    check_beside_plain([made, MOVE, asking, CRASH, asking])

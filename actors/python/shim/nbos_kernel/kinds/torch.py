@@ -179,7 +179,12 @@ class Storage(Kind):
         position = HOMES.of(storage)
         if position is not None:
             return tensors.of_device, (content, storage.nbytes(), position)
-        return tensors.own, (content, storage.nbytes(), str(storage.device), bool(storage.device.type == "cpu" and storage.is_shared()))
+        is_shared = bool(here is storage and storage.is_shared())
+        if (shift := here.data_ptr() % tensors.ALIGNMENT) and here.nbytes() and not (is_shared or rebuild.Context.has_older_nodes):
+            # The allocator of numpy gives an array any such address, so only other memory has one that is worth keeping.
+            if torch_structs.lender_of(storage) is None:
+                return tensors.shifted, (content, storage.nbytes(), shift)
+        return tensors.own, (content, storage.nbytes(), str(storage.device), is_shared)
 
     def digest(self, storage: Any) -> Found:
         untyped = getattr(storage, "_untyped_storage", storage)

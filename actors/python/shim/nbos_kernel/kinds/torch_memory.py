@@ -18,6 +18,9 @@ from nbos_kernel.kinds.tensor_device import HOMES
 from nbos_kernel.objects.pins import BOOK, Pin, Placeholder, pin_of
 from nbos_kernel.stored import stored
 
+# The addresses of torch's own memory are multiples of this.
+ALIGNMENT = 64
+
 # What payloads call.
 
 
@@ -36,6 +39,16 @@ def own(content: Any, size: int, device: str, shared: bool) -> Any:
     if shared:
         storage.share_memory_()
     return storage if device == "cpu" else torch.empty(0, dtype=torch.uint8).set_(storage, 0, (size,), (1,)).to(device).untyped_storage()
+
+
+@stored("tensors.shifted")
+def shifted(content: Any, size: int, shift: int) -> Any:
+    """Weights in a mapped file lie at any address. The sums in a product of matrices depend on it, in their last digits."""
+    import torch
+
+    storage = torch.UntypedStorage(shift + size)[shift:]
+    arrays.bytes_for_now(storage)[:] = numpy.frombuffer(content, "u1")
+    return storage
 
 
 @stored("tensors.of_device")
