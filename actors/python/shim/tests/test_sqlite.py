@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 import pytest
-from beside import MOVE, check_beside_plain
+from beside import CRASH, MOVE, check_beside_plain
 from moving import moving
 
 pytestmark = pytest.mark.heavy
@@ -46,3 +46,21 @@ def test_a_connection_of_another_thread_is_not_taken_for_closed():
 def test_a_connection_goes_on_committing_by_itself():
     made = "import sqlite3; db = sqlite3.connect('a.db', autocommit=True); db.execute('create table t(n)');"
     check_beside_plain([made, MOVE, "db.execute('insert into t values (1)'); db.in_transaction"])
+
+
+@pytest.mark.parametrize("modes", [("ro", "rw"), ("rw", "ro"), ("ro&immutable=1", "ro")])
+def test_a_database_that_was_opened_for_reading_refuses_writes(modes):
+    made = f"""
+import os, sqlite3
+for name in "a ?%é.db", "b.db":
+    sqlite3.connect(name).executescript("create table t(a); insert into t values (1), (2), (3)").connection.close()
+db = sqlite3.connect("file:a%20%3F%25é.db?mode={modes[0]}", uri=True, isolation_level=None)
+db.execute("attach 'file:b.db?mode={modes[1]}' as b")
+rows = db.execute("select a from t"); rows.fetchall()
+"""
+    writing = """
+for schema in "main", "b":
+    try: print(db.execute(f"insert into {schema}.t values (4)").rowcount)
+    except sqlite3.OperationalError as error: print(error)
+"""
+    check_beside_plain([made, MOVE, "rows.description", writing, CRASH, writing])

@@ -9,7 +9,9 @@ import os
 import sqlite3
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
 
+from nbos_kernel.compat.sqlite import is_read_only
 from nbos_kernel.internal.kinds.sqlite import scratch
 from nbos_kernel.internal.project import renames
 from nbos_kernel.internal.project.identity import DESCRIPTORS
@@ -81,6 +83,8 @@ class Connection(Named):
             "types": _types(connection),
             "limits": _limits(connection),
         }
+        if read_only := [name for name, file in files.items() if file and is_read_only(connection, name)]:
+            settings["read only"] = read_only
         # A write to a file must not make the standbys open it again, so its last row travels only with a planned move.
         if not path or Named.distrusts:
             [(settings["last row"],)] = _plain(connection, "SELECT last_insert_rowid()")
@@ -261,12 +265,20 @@ def open_again(name: str, path: str, content: bytes | None, settings: dict[str, 
                 raise OSError("it was renamed without its log")
         except OSError as error:
             return absent(name, "Connection", f"{renames.to_open(file)}: {error}")
+    read_only = settings.get("read only", ())
+
+    def address(schema: str, file: str) -> str:
+        if schema in read_only:
+            return f"file://{quote(os.fsencode(os.path.abspath(present[file])))}?mode=ro"
+        return present[file] or ":memory:"
+
     # A connection does not tell whether other threads may use it, so its copy lets them.
-    made: Any = sqlite3.connect(present[path] or ":memory:", detect_types=settings["types"], isolation_level=None, check_same_thread=False)
+    options: Any = {"detect_types": settings["types"], "isolation_level": None, "check_same_thread": False, "uri": bool(read_only)}
+    made: Any = sqlite3.connect(address("main", path), **options)
     if content:
         made.deserialize(content)
     for schema, file, bytes_of in settings["attached"]:
-        made.execute(f"ATTACH ? AS {_quoted(schema)}", (present[file] or ":memory:",))
+        made.execute(f"ATTACH ? AS {_quoted(schema)}", (address(schema, file),))
         if bytes_of:
             made.deserialize(bytes_of, name=schema)
     pragmas = settings["pragmas"]
