@@ -28,5 +28,7 @@ def test_a_part_that_a_hook_makes_pins_its_variables(tmp_path, cls):
         assert session.pinned() == ["both", "it"]
         session.move()
         assert session.run("type(it).__name__, both[0] is it, other") == f"('{cls}', True, [1, 2])"
+        session.run("both.append(1)")
+        assert len(session.notices) == 2, "each variable has one notice, although the hook makes a new part each time"
         session.run("del it, both")
         assert session.pinned() == []
