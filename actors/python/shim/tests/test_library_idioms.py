@@ -139,6 +139,87 @@ usual = Converter()
     check_beside_plain([with_library(tmp_path, source), "lib.usual.teach(complex, lambda it: 'c')", MOVE, asking, CRASH, asking])
 
 
+@pytest.mark.parametrize("hook", ["str", *(pytest.param(it, marks=pytest.mark.heavy) for it in ("complex.conjugate", "cmath.phase"))])
+def test_a_handler_that_the_cell_only_names_moves(tmp_path, hook):
+    source = """
+import functools
+class Converter:
+    def __init__(self): self._convert = functools.singledispatch(lambda it: it)
+    def teach(self, cls, hook):
+        self._convert.register(cls, hook)
+        return hook
+    def convert(self, it): return self._convert(it)
+_usual = Converter()
+teach, convert = _usual.teach, _usual.convert
+"""
+    asking = "lib.convert(1j)"
+    check_beside_plain(
+        [with_library(tmp_path, source), asking, MOVE, f"import cmath; lib.teach(complex, {hook});", MOVE, asking, CRASH, asking]
+    )
+
+
+LINKED = {
+    "tuple": "_levels = ({}, {})\ndef put(key, it): _levels[1][key] = it\ndef get(key): return _levels[1].get(key)",
+    "named tuple": """
+import collections
+_options = collections.namedtuple("Options", "size tags")(1, [])
+def put(key, it): _options.tags.append((key, it))
+def get(key): return dict(_options.tags).get(key)
+""",
+    "partial": """
+import functools
+get = functools.partial(lambda key, **table: table.get(key))
+def put(key, it): get.keywords[key] = it
+""",
+    "bound methods": """
+class Registry:
+    def __init__(self): self.table = {}
+    def put(self, key, it): self.table[key] = it
+    def get(self, key): return self.table.get(key)
+_registry = Registry()
+put, get = _registry.put, _registry.get
+del _registry
+""",
+    "view": """
+import types
+class Registry:
+    def __init__(self, table): self.view, self.put = types.MappingProxyType(table), table.__setitem__
+usual = Registry({})
+def put(key, it): usual.put(key, it)
+def get(key): return usual.view.get(key)
+""",
+    "generic method": """
+import functools
+class Writer:
+    @functools.singledispatchmethod
+    def write(self, it): pass
+def put(key, it): Writer.write.register(str, it)
+def get(key): return Writer().write(key) and bool
+""",
+}
+
+
+@pytest.mark.parametrize("name", [it if it == "tuple" else pytest.param(it, marks=pytest.mark.heavy) for it in LINKED])
+def test_a_table_behind_an_object_that_cannot_change_moves(tmp_path, name):
+    asking = "lib.get('a') is None"
+    check_beside_plain([with_library(tmp_path, LINKED[name]), asking, MOVE, "lib.put('a', lambda *it: 1)", MOVE, asking, CRASH, asking])
+
+
+def test_a_registry_in_a_frozen_dataclass_moves(tmp_path):
+    source = """
+import dataclasses
+@dataclasses.dataclass(frozen=True, slots=True)
+class Registry:
+    functions: dict = dataclasses.field(default_factory=dict)
+    def __call__(self, function):
+        self.functions[function.__name__] = function
+        return function
+register = Registry()
+"""
+    asking = "lib.register.functions['f'] is f"
+    check_beside_plain([with_library(tmp_path, source), "@lib.register\ndef f(): pass", MOVE, asking, CRASH, asking])
+
+
 def test_a_store_that_finds_names_by_their_objects_moves_while_it_is_small(tmp_path):
     source = """
 class Weight: pass

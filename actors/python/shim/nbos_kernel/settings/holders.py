@@ -45,6 +45,10 @@ RESULT = "result"
 DATA = "data"
 # The place is the length of a container that is too long for a copy. It never travels.
 LENGTH = "length"
+# The place is the number of times that cells have called a function which empties caches.
+CALLS = "calls"
+# The step leads through an object that cannot change, such as a tuple or a bound method, to a holder that can.
+LINK = "link"
 Step = tuple[str, Any]
 # A module, and the steps from there.
 Path = tuple[str, tuple[Step, ...]]
@@ -60,6 +64,13 @@ _NO_ATTRIBUTES: Any = types.MappingProxyType({})
 _PLAIN_SIZE = 1000
 # Only the token of its first value makes a context variable empty again.
 _TOKENS: dict[Any, Any] = {}
+# The values of `CALLS`, by the identity of the module or class, and the key.
+_CALLS: dict[tuple[int, str], Any] = {}
+# The attribute of each class of links. A tuple has its items, and a read-only view its table.
+LINKS: dict[type, str] = dict.fromkeys((types.MethodType, types.BuiltinMethodType, types.MethodWrapperType), "__self__")
+LINKS |= {functools.partial: "keywords", functools.singledispatchmethod: "dispatcher", types.MappingProxyType: ""}
+# A longer tuple is data.
+_MOST_LINKS = 16
 
 
 def below(path: Path, how: str, key: Any) -> Path:
@@ -72,11 +83,11 @@ def text_of(path: Path) -> str:
 
 
 def _step_text(how: str, key: Any) -> str:
-    if how in (ITEM, CELL):
+    if how in (ITEM, CELL, LINK):
         return f"[{_name_of(key)}]"
     if how in (CONTEXT, RESULT):
         return ".get()" if how == CONTEXT else "()"
-    return "" if how in (CONTENT, STATE, DATA, LENGTH) else f".{key}" if how == ATTRIBUTE else "." + ".".join(key)
+    return "" if how in (CONTENT, STATE, DATA, LENGTH) else f".{key}" if how in (ATTRIBUTE, CALLS) else "." + ".".join(key)
 
 
 def _name_of(key: Any) -> str:
@@ -166,8 +177,11 @@ def attributes(holder: Any) -> Any:
 
 
 def _slots(cls: Any) -> dict[str, Any]:
-    bases = () if issubclass(cls, type) else [base for base in cls.__mro__ if "__slots__" in vars(base)]
-    return {name: it for base in bases for name, it in vars(base).items() if type(it) is types.MemberDescriptorType}
+    """A class that mypyc has compiled lists its plain attributes, which are slots in all but their descriptors."""
+    bases = [] if issubclass(cls, type) else list(map(vars, cls.__mro__))
+    found = {name: it for base in bases if "__slots__" in base for name, it in base.items() if type(it) is types.MemberDescriptorType}
+    compiled = ((name, base.get(name)) for base in bases for name in base.get("__mypyc_attrs__", ()) if name[:2] != "__")
+    return found | {name: it for name, it in compiled if type(it) is types.GetSetDescriptorType}
 
 
 slots: Callable[[type], dict[str, Any]] = functools.lru_cache(maxsize=1024)(_slots)
@@ -175,6 +189,14 @@ slots: Callable[[type], dict[str, Any]] = functools.lru_cache(maxsize=1024)(_slo
 
 def container_of(cls: type) -> Any:
     return next(base for base in _CONTAINERS if issubclass(cls, base)) if issubclass(cls, _CONTAINERS) else None
+
+
+def links(it: Any) -> dict[Any, Any]:
+    """The objects behind a link, by their keys."""
+    if is_a(it, tuple):
+        return dict(enumerate(tuple.__iter__(it))) if tuple.__len__(it) <= _MOST_LINKS else {}
+    name = LINKS[type(it)]
+    return {name: getattr(it, name, None) if name else gc.get_referents(it)[0]}
 
 
 def count_of(it: Any) -> Any:
@@ -234,6 +256,10 @@ def get(holder: Any, how: str, key: Any) -> Any:
             return attributes(holder).get(key, MISSING) if slot is None else slot.__get__(holder)
         if how == CELL:
             return holder.__closure__[key].cell_contents
+        if how == LINK:
+            return links(holder)[key]
+        if how == CALLS:
+            return _CALLS[id(holder), key]
         if how == CONTEXT:
             return holder.get()
         if how == LENGTH:
@@ -273,6 +299,8 @@ def put(holder: Any, how: str, key: Any, value: Any) -> None:
         holder.set_state(pickle.loads(value))
     elif how == STATE:
         random.Random.setstate(holder, value)
+    elif how == CALLS:
+        _CALLS[id(holder), key] = value
     elif how == DATA:
         contents.write(holder, value)
     elif type(holder) is weakref.WeakKeyDictionary:
@@ -313,7 +341,11 @@ def holds(cls: type) -> bool:
     # A proxy computes its attributes. An object with slots and a hash of its own is a value.
     if any(type(vars(base).get("__dict__")) is property for base in cls.__mro__):
         return False
-    return bool(cls.__dictoffset__ or issubclass(cls, (*_CONTAINERS, threading.local)) or slots(cls) and not is_value(cls))
+    if cls.__dictoffset__ or issubclass(cls, (*_CONTAINERS, threading.local)):
+        return True
+    # A frozen dataclass gets a hash, even if it has tables.
+    makers = [getattr(it, "default_factory", None) for it in attributes(cls).get("__dataclass_fields__", {}).values()]
+    return bool(slots(cls)) and (not is_value(cls) or any(it is table for it in makers for table in _CONTAINERS))
 
 
 def is_value(cls: Any) -> bool:

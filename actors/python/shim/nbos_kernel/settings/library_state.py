@@ -25,7 +25,7 @@ from types import FunctionType, ModuleType
 from typing import Any
 
 from nbos_kernel.compat import cloudpickle
-from nbos_kernel.internal.settings import first_use, verdicts
+from nbos_kernel.internal.settings import caches, first_use, verdicts
 from nbos_kernel.internal.settings.census import Change
 from nbos_kernel.internal.settings.held_code import Held
 from nbos_kernel.internal.settings.observer import Observer
@@ -501,7 +501,8 @@ class LibraryState(Setting):
                 REPLACED.add((path[0], key))
             if form == _AT_LEAST and type(own := holders.get(holder, how, key)) is int:
                 value = max(value, own)
-            holders.put(holder, how, key, MISSING if form == _NONE else holders.find(value) if form == _NAMED else value)
+            value = MISSING if form == _NONE else holders.find(value) if form == _NAMED else value
+            caches.put((path, holder, how, key), value, self._places.values())
         rank = int(form.removeprefix(_RANKED)) if form.startswith(_RANKED) else 0
         self._places[member] = _Place(path, holder, how, key, original, rank=rank, is_counter=form == _AT_LEAST)
         for later in sorted((it for it in self._places.values() if it.holder is holder and 0 < rank < it.rank), key=lambda it: it.rank):
@@ -511,7 +512,7 @@ class LibraryState(Setting):
     def remove(self, member: str) -> None:
         place = self._drop(member)
         if place is not None and not place.is_counter and place.how not in (PROPERTY, SETTER):
-            holders.put(place.holder, place.how, place.key, place.original)
+            caches.put((place.path, place.holder, place.how, place.key), place.original, self._places.values())
 
     def applied(self) -> None:
         # A table that a cell has named travels by ``tables`` too, whose load takes out the entries that it does not know.

@@ -29,7 +29,7 @@ from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.objects.libraries import KNOWN, library_of
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.settings import collector, holders
-from nbos_kernel.settings.holders import ATTRIBUTE, CELL, CONTENT, CONTEXT, DATA, ITEM, LENGTH, RESULT, STATE, Path
+from nbos_kernel.settings.holders import ATTRIBUTE, CELL, CONTENT, CONTEXT, DATA, ITEM, LENGTH, LINK, RESULT, STATE, Path
 from nbos_kernel.settings.modules import is_made_here, is_own_module
 
 # A longer table is data. The objects in it are not observed, and beyond the second length only its length is.
@@ -125,6 +125,8 @@ class Census:
         # The tables of known libraries have rules of their own, also where another library has imported them.
         self._foreign: dict[int, Any] = {}
         self._is_holder = _Sorts()
+        # The links in the new modules wait for the end of their walk, so that each holder gets its plain path if it has one.
+        self._links: list[tuple[_Block, Row, Any, Any]] = []
         # The results of makers in this cell, by identity. Each has copies of its holders from the moment of the return.
         self.results: dict[int, tuple[Any, dict[tuple[int, str, bool], dict[Any, Any]]]] = {}
 
@@ -148,6 +150,17 @@ class Census:
             elif type(module) is ModuleType and name != "__main__" and name.partition(".")[0] in KNOWN:
                 self._foreign |= {id(it): it for it in list(vars(module).values()) if type(it) in _TABLES}
             self._modules.add(name)
+        self._follow_links()
+
+    def _follow_links(self) -> None:
+        links, self._links, known, is_holder = self._links, [], self.rows, self._is_holder
+        for block, parent, name, link in links:
+            behind = holders.links(link)
+            for key, it in behind.items():
+                is_new = is_holder[type(it)] and id(it) not in known and id(type(it)) not in _OTHERS and not is_a(it, type)
+                if (is_new or (type(it) is FunctionType and _has_methods(it))) and _leads_on(name):
+                    self._walk(block, Row(parent, name, link, LINK, None, behind, None, type(link)), key, it, None)
+        self._links.clear()
 
     def extend_by_attributes(self, packages: Container[str]) -> list[Row]:
         """In place of `extend`: notes only the new modules of these packages and their classes. Gives the rows of the modules."""
@@ -270,8 +283,11 @@ class Census:
                             may_lead = has_closures or value.__closure__ or (type(name) is str and name == "__init__")
                             if may_lead and id(value) not in known and _has_state(value, name, has_closures):
                                 work.append((row, name, value, anchor, depth + 1))
-                        elif is_holder[cls] and id(value) not in known and (cls is not tuple or anchor) and _leads_on(name):
-                            work.append((row, name, value, anchor, depth + 1))
+                        elif cls not in ATOMS:
+                            if anchor is None and (cls in holders.LINKS or issubclass(cls, tuple)):
+                                self._links.append((block, row, name, value))
+                            if is_holder[cls] and id(value) not in known and (cls is not tuple or anchor) and _leads_on(name):
+                                work.append((row, name, value, anchor, depth + 1))
         _sign_new(block)
 
 

@@ -12,7 +12,7 @@ from collections.abc import Callable, Container, Iterable, Iterator
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any
 
-from nbos_kernel.internal.settings import calls, entries, makers, verdicts
+from nbos_kernel.internal.settings import caches, calls, entries, makers, verdicts
 from nbos_kernel.internal.settings.census import Census, Change
 from nbos_kernel.internal.settings.own_code import Piece
 from nbos_kernel.internal.settings.referred import REFERRED
@@ -89,6 +89,7 @@ class SetUps:
         if libraries:
             self._known.rows[id(builtins)].copy.pop("_", None)  # the last output must not live on here
         for library, callees in libraries.items():
+            self._keep([change for it, owner in callees for change in caches.counted(it, owner)])
             if len(own := [it for it in added if entries.is_of(it, library)]) > _MOST_ENTRIES:
                 self._staying[library] = f"it has added too much to {holders.text_of(own[0].path)}"
             else:
@@ -149,6 +150,8 @@ def _called_by(piece: Piece) -> Iterator[tuple[str, _Callee]]:
         for name in names if module else names[1:]:
             # A module that loads the function on demand stands for it.
             it, owner = inspect.getattr_static(it, name, it) if is_a(it, ModuleType, type) else None, it
+        if type(owner) is holders.CACHED and names[-1] == caches.CLEAR and (library := library_of(vars(owner).get("__wrapped__"))):
+            yield library, (None, owner)
         function = next(reversed(holders.functions_of(it)), None)
         is_ignored = (use in (Use.DROPPED, Use.SHOWN) or (use is Use.PASSED and is_a(it, type))) and not arguments
         if (library := library_of(function or it)) and (is_ignored or (function and statements.returns_nothing(function.__code__))):

@@ -12,7 +12,7 @@ import sys
 import weakref
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field
-from types import CodeType, FunctionType, ModuleType
+from types import BuiltinFunctionType, CodeType, FunctionType, MethodDescriptorType, ModuleType
 from typing import Any
 
 from nbos_kernel.internal.settings import writers
@@ -71,6 +71,10 @@ class Evidence:
 
     def has_word(self, word: str) -> bool:
         return id(word) in self.objects or any(type(it) is str and word in it and word in re.split(r"\W+", it) for it in self.constants)
+
+    def mentions(self, it: Any) -> bool:
+        """Whether it is a class or a function that the cell names without a variable, such as ``str`` or ``date.isoformat``."""
+        return is_a(it, type, FunctionType, BuiltinFunctionType, MethodDescriptorType) and it.__name__ in self.names
 
     def has(self, it: Any) -> bool:
         return it in self.constants if type(it) is str else type(it) not in ATOMS and (id(it) in self.objects or _is_of_notebook(it))
@@ -179,7 +183,7 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
         return Verdict.MEANT
     if code.takers and (is_given and rows[0].anchor is None or len(rows) == 1):
         return Verdict.MEANT
-    if is_given or is_named or is_set_up or is_literal and not is_new or code.takers and not is_table:
+    if is_given or is_named or is_set_up or is_literal and not is_new or code.takers and (not is_table or cell.mentions(now)):
         return Verdict.GIVEN
     if how == ITEM and type(key) is str and name[:1] != "_" and holders.is_holder(now) and library_of(now) and not callable(now):
         return Verdict.LIKELY
@@ -293,8 +297,12 @@ def _is_empty(value: Any) -> bool:
     return type(value) in (dict, list, set, tuple) and not value
 
 
+def is_named_as_cache(name: str) -> bool:
+    return bool(_CACHE.search(name))
+
+
 def is_named_as_own(name: str) -> bool:
-    return bool(_CACHE.search(name) or _OF_PROCESS.search(name))
+    return is_named_as_cache(name) or bool(_OF_PROCESS.search(name))
 
 
 def is_mirror(change: Change) -> bool:

@@ -17,7 +17,7 @@ from nbos_kernel.objects.libraries import is_compiled_function, library_of
 from nbos_kernel.settings import holders, statements
 from nbos_kernel.settings.statements import Steps
 
-_STORES = frozenset({"STORE_GLOBAL", "STORE_ATTR", "STORE_DEREF"})
+STORES = frozenset({"STORE_GLOBAL", "STORE_ATTR", "STORE_DEREF"})
 # These methods add to Python's own containers.
 ADDS = frozenset("add append appendleft extend insert setdefault update".split())
 # The key between a table and its use has so many instructions at most.
@@ -67,7 +67,7 @@ def of(modules: tuple[str, ...], name: str, *, is_table: bool) -> Writers:
             if is_table and _use_of_table(steps, at) == "write":
                 is_read = steps[at + 1].argval == "setdefault" or any(_use_of_table(steps, it) == "read" for it in loads)
                 fills = is_read and has_result
-            elif not is_table and steps[at].opname in _STORES:
+            elif not is_table and steps[at].opname in STORES:
                 is_returned = any(it > at and steps[it + 1].opname == "RETURN_VALUE" for it in loads)
                 is_guarded = any(it < at for it in tests) and any("CALL" in it.opname for it in steps)
                 fills = is_returned or is_guarded or any(_is_counted(steps, it) for it in loads)
@@ -161,7 +161,7 @@ def _use_of_table(steps: Steps, at: int) -> str | None:
 
 def _takes_argument(code: CodeType, steps: Steps, at: int) -> bool:
     """Whether the value that is written at this step is an argument of the function."""
-    if steps[at].opname not in _STORES and steps[at + 1].opname in ("LOAD_ATTR", "LOAD_METHOD"):
+    if steps[at].opname not in STORES and steps[at + 1].opname in ("LOAD_ATTR", "LOAD_METHOD"):
         value = next((before for before, it in zip(steps[at:], steps[at + 1 :]) if "CALL" in it.opname), steps[at])
     else:
         while steps[at].opname.endswith("_ATTR"):

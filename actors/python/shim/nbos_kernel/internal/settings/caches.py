@@ -1,0 +1,136 @@
+"""A library's function empties a cache only in the process in which it runs. Another process may have filled that cache earlier.
+
+So a process that receives an option reads the byte code of its setters, and repeats their *resets*. A call that a cell makes for its
+resets alone, such as ``clear_caches()``, is counted in a place of its own.
+"""
+
+from __future__ import annotations
+
+import functools
+import sys
+import weakref
+from collections.abc import Collection, Iterable, Iterator
+from types import CodeType, FunctionType, ModuleType
+from typing import Any
+
+from nbos_kernel.internal.settings import verdicts, writers
+from nbos_kernel.internal.settings.census import Change
+from nbos_kernel.objects.classify import is_a
+from nbos_kernel.objects.originals import MISSING
+from nbos_kernel.objects.rebuild import Context
+from nbos_kernel.settings import holders, statements
+from nbos_kernel.settings.holders import ATTRIBUTE, CALLS, CELL, Path
+
+CLEAR = "cache_clear"
+_WEAK = (weakref.WeakKeyDictionary, weakref.WeakValueDictionary, weakref.WeakSet)
+_NEW_TABLES = frozenset({"BUILD_MAP", "BUILD_LIST"})
+# A reset has this in place of a value if it empties a table.
+_EMPTY = object()
+
+# The name of a cache, and the constant that it gets.
+_Reset = tuple[str, Any]
+
+
+def counted(callee: Any, owner: Any) -> Iterator[Change]:
+    """A cell has called this function of a module or class for its effect. An `owner` that is a cached function was cleared."""
+    is_cleared = type(owner) is holders.CACHED
+    for function in () if Context.has_older_nodes else holders.functions_of(owner if is_cleared else callee)[-1:]:
+        holder = owner if is_a(owner, type) else sys.modules.get(function.__module__)
+        key = f"{function.__name__}.{CLEAR}()" if is_cleared else f"{function.__name__}()"
+        if (path := holders.path_of(holder)) is not None and any(_caches([holder], _of_call(holder, key))):
+            before = holders.get(holder, CALLS, key)
+            holders.put(holder, CALLS, key, now := 1 if before is MISSING else before + 1)
+            yield Change(path, holder, CALLS, key, before, now)
+
+
+def put(place: tuple[Path, Any, str, Any], value: Any, members: Collection[Any]) -> None:
+    """As `holders.put`, for a path with its holder, way and key. The places of the `members` travel themselves, so they are left alone."""
+    path, holder, how, key = place
+    before = holders.get(holder, how, key)
+    holders.put(holder, how, key, value)
+    if before is not MISSING and holders.is_same(how, before, value):
+        return
+    owners, names = [sys.modules[path[0]]], []
+    for step, name in (*path[1], (how, key)):
+        if step in (ATTRIBUTE, CELL):
+            names.append(name if step == ATTRIBUTE else owners[-1].__code__.co_freevars[name])
+        owners.append(holders.get(owners[-1], step, name))
+    homes = _homes(owners := owners[:-1])
+    resets = _of_call(holder, key) if how == CALLS else _of_setters(homes, tuple(names), is_table=how not in (ATTRIBUTE, CELL))
+    for owner, it, where, constant in list(_caches(owners, resets)):
+        if type(it) is holders.CACHED:
+            it.cache_clear()
+        elif any(member.holder is it or (member.holder is owner and (member.how, member.key) == where) for member in members):
+            continue
+        elif constant is not _EMPTY:
+            holders.put(owner, *where, constant)
+        elif type(it) in _WEAK or holders.container_of(type(it)):
+            it.clear()
+
+
+def _caches(owners: list[Any], resets: Iterable[_Reset]) -> Iterator[tuple[Any, Any, tuple[str, Any], Any]]:
+    """Each comes with its owner, its way and key there, and its constant. A setter may also reset other options, which are no caches."""
+    homes = _homes(owners)
+    for name, constant in resets:
+        is_filled = verdicts.is_named_as_cache(name) or any(writers.of(homes, name, is_table=it).fillers for it in (True, False))
+        for owner in (*owners, *filter(None, map(sys.modules.get, homes))):
+            cells = owner.__code__.co_freevars if type(owner) is FunctionType else ()
+            how, key = (CELL, cells.index(name)) if name in cells else (ATTRIBUTE, name)
+            of_class = next((vars(it)[name] for it in type(owner).__mro__ if name in vars(it)), None)
+            it = of_class if type(of_class) is holders.CACHED else holders.get(owner, how, key)
+            if type(it) is holders.CACHED or ((is_filled or type(of_class) is functools.cached_property) and it is not MISSING):
+                yield owner, it, (how, key), constant
+
+
+def _homes(owners: list[Any]) -> tuple[str, ...]:
+    """The modules with the code of these holders."""
+    found = []
+    for it in owners:
+        if is_a(it, ModuleType, FunctionType):
+            found.append((it.__globals__ if type(it) is FunctionType else vars(it)).get("__name__", ""))
+        else:
+            found += [cls.__module__ for cls in (it if is_a(it, type) else type(it)).__mro__ if cls.__module__ != "builtins"]
+    return tuple(dict.fromkeys(found))
+
+
+def _of_call(holder: Any, key: str) -> list[_Reset]:
+    name, _, method = key.removesuffix("()").partition(".")
+    functions = holders.functions_of(holders.get(holder, ATTRIBUTE, name))
+    return [(name, _EMPTY)] if method else _with_helpers([it.__code__ for it in functions[-1:]], _homes([holder]))
+
+
+@functools.lru_cache(maxsize=1024)
+def _of_setters(homes: tuple[str, ...], names: tuple[str, ...], *, is_table: bool) -> list[_Reset]:
+    """The resets in the setters of the last name, and in their callers that reach it by the earlier names."""
+    setters, codes = set[str](), list[CodeType]()
+    for name in reversed(names):
+        found = writers.of(homes, name, is_table=is_table)
+        wanted = found.setters if is_table else found.takers
+        new = [it for it in writers.users(homes, name) if it.co_name in wanted or not setters.isdisjoint(it.co_names)]
+        codes += [it for it in new if it.co_name != "__init__"]
+        setters, is_table = {it.co_name for it in codes}, True
+    return [it for it in _with_helpers(codes, homes) if it[0] not in names]
+
+
+def _with_helpers(codes: list[CodeType], homes: tuple[str, ...]) -> list[_Reset]:
+    called = {name for it in codes for name in it.co_names} - {"__init__"}
+    helpers = [it for home in homes for it in writers.codes_of(home) if it.co_name in called and statements.returns_nothing(it)]
+    return [it for code in dict.fromkeys(codes + helpers) for it in _resets_in(code)]
+
+
+def _resets_in(code: CodeType) -> Iterator[_Reset]:
+    steps = statements.steps_of(code)
+    for at, step in enumerate(steps):
+        method = step.argval if step.opname in ("LOAD_ATTR", "LOAD_METHOD") and type(steps[at - 1].argval) is str else None
+        if method in ("clear", CLEAR):
+            yield steps[at - 1].argval, _EMPTY
+        elif method == "pop" and steps[at - 1].argval == "__dict__" and steps[at + 1].opname == "LOAD_CONST":
+            yield str(steps[at + 1].argval), MISSING
+        elif step.opname == "DELETE_ATTR":
+            yield step.argval, MISSING
+        elif step.opname in writers.STORES:
+            value = steps[at - 1 - (step.opname == "STORE_ATTR")]
+            if value.opname in _NEW_TABLES and not value.arg:
+                yield step.argval, _EMPTY
+            elif value.opname == "LOAD_CONST" and type(value.argval) in (bool, type(None)):
+                yield step.argval, value.argval
