@@ -56,3 +56,25 @@ def test_a_state_that_is_a_view_of_its_own_object_travels_as_bytes(tmp_path):
         for change in (session.move, session.crash):
             change()
             assert session.run("it.add(0)") == "5"
+
+
+def test_a_part_without_a_pickle_does_not_go_on_with_an_earlier_copy_of_its_owner(tmp_path):
+    """A vertex of igraph is such a part, and has a hash of its own."""
+    view = """
+static PyMethodDef of_view[] = {{"add", (PyCFunction)add, METH_O}, {NULL}};
+static Py_hash_t hash(PyObject *it) { return 1; }
+static PyTypeObject view = {PyVarObject_HEAD_INIT(NULL, 0) "NAME.View", sizeof(Counter), .tp_methods = of_view, .tp_hash = hash};
+static PyObject *part("""
+    source = COUNTERS.replace("static PyObject *part(", view).replace(
+        "Alloc(Py_TYPE(it), 0)", "Alloc(PyType_Ready(&view) ? NULL : &view, 0)"
+    )
+    site = Site(tmp_path)
+    with moving() as session:
+        session.run(f"import sys; sys.path.append({str(site.directory)!r})", f"from {site.native(source)} import Counter")
+        session.run("whole = Counter()", "part = whole.part()")
+        assert session.pinned() == ["part"]
+        session.move()
+        session.run("1")
+        session.move()
+        assert session.run("print(part.add(2), whole.add(0))") == "2 2"
+        assert session.touches("whole.add(1)") == ["part"]

@@ -140,8 +140,10 @@ def _library(obj: Any) -> str | None:
 
 @functools.lru_cache(maxsize=4096)
 def _library_of_compiled(cls: Any) -> str | None:
-    """None for a class of Python, one with a kind, and one whose own hash shows that its instances cannot change."""
+    """None for a class of Python, one with a kind, and one whose own hash and pickle show that its instances are values."""
     library = library_of(cls)
-    if library is None or issubclass(cls, type) or known(cls).reduce or cls.__hash__ not in (None, object.__hash__):
+    if library is None or issubclass(cls, type) or known(cls).reduce:
+        return None
+    if cls.__hash__ not in (None, object.__hash__) and any(name in vars(it) for it in cls.__mro__[:-1] for name in pickle_hooks.HOOKS):
         return None
     return None if layouts.is_only_attributes(cls) or cls.__itemsize__ else library
