@@ -319,3 +319,24 @@ def test_a_tee_with_a_long_lead_moves_unless_its_source_stays():
     with moving() as session:
         session.run(made.format("n for n in range(10**6)"))
         assert session.pinned() == ["a", "b"]
+
+
+def test_a_module_that_prepares_hundreds_of_objects_does_so_in_each_process(tmp_path):
+    """The mappers of SQLAlchemy and the grammars of pyparsing are prepared like this. Only `name` looks like an option."""
+    source = """
+class Rule:
+    def __init__(self): self.name, self._matcher, self._text = "raw", None, None
+    def prepare(self):
+        self.name += ", prepared"
+        return self.matcher(), self.text()
+    def matcher(self):
+        if self._matcher is None: self._matcher = [len(self.name)]
+        return self._matcher
+    def text(self):
+        if self._text is None: self._text = [self.name]
+        return self._text
+globals().update({f"rule{it}": Rule() for it in range(150)})
+def parse(): return {globals()[f"rule{it}"].prepare()[1][0] for it in range(150)}
+"""
+    asking = "lib.parse(), lib.rule7.colour"
+    check_beside_plain([with_library(tmp_path, source), "lib.rule7.colour = 1; lib.parse()", MOVE, asking, CRASH, asking])

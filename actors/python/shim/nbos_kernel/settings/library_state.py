@@ -30,7 +30,7 @@ from nbos_kernel.internal.settings.census import Change
 from nbos_kernel.internal.settings.held_code import Held
 from nbos_kernel.internal.settings.observer import Observer
 from nbos_kernel.internal.settings.referred import REFERRED
-from nbos_kernel.internal.settings.verdicts import Verdict
+from nbos_kernel.internal.settings.verdicts import Verdict, root_of
 from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.objects.libraries import KNOWN, library_of
 from nbos_kernel.objects.originals import MISSING
@@ -175,7 +175,7 @@ class LibraryState(Setting):
         judged: dict[str, dict[Any, tuple[Change, Verdict]]] = collections.defaultdict(dict)
         observer.late_tables.note(changes, is_new=True)
         changes = observer.late_tables.without_lazy(changes, observer.evidence, self._namespace)
-        found = [*self._judge(changes), *self._bound(scope.names)]
+        found = [*verdicts.without_own_work(list(self._judge(changes)), observer.evidence), *self._bound(scope.names)]
         for change, verdict in (*found, *observer.late_tables.judge(found, changes, observer.evidence, self.stay)):
             if verdict > judged[change.library].get(change.place, (change, Verdict.CACHE))[1]:
                 judged[change.library][change.place] = change, verdict
@@ -266,9 +266,8 @@ class LibraryState(Setting):
             if counts[id(change.holder)] <= _MOST_OTHER and verdicts.is_numbering(change):
                 self._add(change.library, change, Verdict.GIVEN).is_counter = True
                 continue
-            if idle[_root(change)] > _MOST_OTHER and change.place not in stored:
-                if not (cell.has(change.key) or cell.has(change.now) or change.key in cell.stores):
-                    continue
+            if idle[root_of(change)] > _MOST_OTHER and change.place not in stored and not cell.is_in(change):
+                continue
             verdict = verdicts.judge(change, cell, self._is_old)
             if verdict >= Verdict.ALONG and change.place in stored:
                 verdict = Verdict.MEANT
@@ -276,7 +275,7 @@ class LibraryState(Setting):
                 verdict = Verdict.GIVEN
             if verdict in (Verdict.ALONG, Verdict.LIKELY) and self._observer.late_tables.is_loaded_again(change):
                 verdict = Verdict.OWN
-            idle[_root(change)] += verdict <= Verdict.ALONG and bool(change.path[1])
+            idle[root_of(change)] += verdict <= Verdict.ALONG and bool(change.path[1])
             if change.library not in self._observer.used and verdict >= Verdict.LIKELY:
                 verdict = Verdict(verdict - 1) if verdict is not Verdict.GIVEN else verdict
             if change.how == holders.STATE and self.referred.has(change.holder):
@@ -305,17 +304,19 @@ class LibraryState(Setting):
                 change._replace(now=holders.get(change.holder, change.how, change.key)) if change.how not in (PROPERTY, SETTER) else change
             )
             judged[place] = now, max(verdict, judged.get(place, (now, verdict))[1])
-        led = {_root(change) for change, verdict in judged.values() if verdict >= Verdict.GIVEN}
+        led = {root_of(change) for change, verdict in judged.values() if verdict >= Verdict.GIVEN}
         meant = [change for change, verdict in judged.values() if verdict is Verdict.MEANT]
         led |= {change.path[0] for change in meant}
         wanted = [
             (change, verdict)
             for change, verdict in judged.values()
-            if verdict > Verdict.ALONG or verdict is Verdict.ALONG and _root(change) in led
+            if verdict > Verdict.ALONG or verdict is Verdict.ALONG and root_of(change) in led
         ]
         taken, spoiled = set(), set()
         needed = {it.place for it in meant}
-        needed |= {it.place for it, verdict in wanted if verdict is Verdict.GIVEN and not _has_key(it) and _root(it) in map(_root, meant)}
+        needed |= {
+            it.place for it, verdict in wanted if verdict is Verdict.GIVEN and not _has_key(it) and root_of(it) in map(root_of, meant)
+        }
         keyed = {it.place for it, _ in wanted if not _has_key(it)} | {(id(it.holder), it.how, it.key) for it in self._places.values()}
         keys = collections.Counter(holder for holder, _, key in keyed if not holders.is_key(key))
         has_key = {it.place: _has_key(it) or (it.place in needed and self._is_new_key(it, keys)) for it, _ in wanted}
@@ -330,7 +331,7 @@ class LibraryState(Setting):
                 self._forget(change)
                 return
             else:
-                spoiled.add(_root(change))
+                spoiled.add(root_of(change))
                 self._forget(change)
         if kept:
             self._own.pop(library + STAYS, None)
@@ -344,7 +345,7 @@ class LibraryState(Setting):
                 continue
             if place in taken and verdicts.marks_as_done(change, verdict, unfilled, self._observer.evidence):
                 continue
-            if place in taken and has_key[place] and (verdict is Verdict.MEANT or _root(change) not in spoiled):
+            if place in taken and has_key[place] and (verdict is Verdict.MEANT or root_of(change) not in spoiled):
                 self._census.leave(place)
                 self._add(library, change, verdict)
             elif change.how not in (ITEM, CONTENT):
@@ -583,12 +584,6 @@ class LibraryState(Setting):
 def _has_key(change: Change) -> bool:
     """Whether another process finds the entry. A glance reports only what the notebook has registered, whose key travels with the entry."""
     return change.row is None or holders.is_key(change.key)
-
-
-def _root(change: Change) -> Any:
-    """Changes below one global belong together, and so do those of a module's own globals and tables."""
-    module, steps = change.path
-    return module if len(steps) < 1 + (change.how in (ITEM, CONTENT)) else (module, steps[0])
 
 
 def _bytes_of(it: Any) -> int:

@@ -34,6 +34,8 @@ _UUID = re.compile(r"[0-9a-f]{8}-?[0-9a-f]{4}-?4[0-9a-f]{3}-?[0-9a-f]{4}-?[0-9a-
 _LARGEST = 1e9
 # So many objects of a value are looked at for its size, and for things of the cell.
 MOST_INSIDE, _MOST_NEAR = 2000, 100
+# A module with more own changes in one cell is preparing itself.
+_MUCH_WORK = 200
 
 
 class Verdict(enum.IntEnum):
@@ -75,6 +77,9 @@ class Evidence:
     def mentions(self, it: Any) -> bool:
         """Whether it is a class or a function that the cell names without a variable, such as ``str`` or ``date.isoformat``."""
         return is_a(it, type, FunctionType, BuiltinFunctionType, MethodDescriptorType) and it.__name__ in self.names
+
+    def is_in(self, change: Change) -> bool:
+        return self.has(change.key) or self.has(change.now) or change.key in self.stores
 
     def has(self, it: Any) -> bool:
         return it in self.constants if type(it) is str else type(it) not in ATOMS and (id(it) in self.objects or _is_of_notebook(it))
@@ -197,6 +202,24 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
         return Verdict.ALONG
     is_small = now is MISSING or holders.is_plain(added) or ends(now)
     return Verdict.LIKELY if is_small or not is_new or code.setters and not is_table or how == CONTEXT else Verdict.ALONG
+
+
+def without_own_work(judged: list[tuple[Change, Verdict]], cell: Evidence) -> list[tuple[Change, Verdict]]:
+    """A module may prepare hundreds of its objects at their first use, as a grammar or a schema. Some of these changes look like options,
+    but half of that work would damage another process. So only the cell's own things count there."""
+    deep = [(change.path[0], verdict <= Verdict.ALONG) for change, verdict in judged if type(root_of(change)) is tuple]
+    counts = collections.Counter(deep)
+    busy = {module for module, _ in counts if counts[module, True] > max(_MUCH_WORK, counts[module, False])}
+    return [
+        (change, verdict if change.path[0] not in busy or type(root_of(change)) is not tuple or cell.is_in(change) else Verdict.OWN)
+        for change, verdict in judged
+    ]
+
+
+def root_of(change: Change) -> Any:
+    """Changes below one global belong together, and so do those of a module's own globals and tables."""
+    module, steps = change.path
+    return module if len(steps) < 1 + (change.how in (ITEM, CONTENT)) else (module, steps[0])
 
 
 def is_stored_by(change: Change, codes: Collection[CodeType]) -> bool:
