@@ -70,19 +70,6 @@ def label(it):
         _format = ("{} " + _unit).format
     return _format(it)
 """
-FLAG = """
-_unit, _dirty, _format = "m", True, None
-def set_unit(unit):
-    global _unit, _dirty
-    _unit = unit
-    _dirty = True
-def label(it):
-    global _format, _dirty
-    if _dirty:
-        _format = ("{} " + _unit).format
-        _dirty = False
-    return _format(it)
-"""
 PROPERTY = """
 import functools
 class Style:
@@ -115,7 +102,7 @@ def reset():
 @functools.cache
 def start(): print("starts")
 """
-OTHERS = [pytest.param(it, marks=pytest.mark.heavy) for it in "TABLE GENERIC METHOD REBOUND LAZY FLAG PROPERTY".split()]
+OTHERS = [pytest.param(it, marks=pytest.mark.heavy) for it in "TABLE GENERIC METHOD REBOUND LAZY PROPERTY".split()]
 
 
 @pytest.mark.parametrize("source", ["FUNCTION", *OTHERS])

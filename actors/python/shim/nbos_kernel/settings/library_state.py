@@ -256,7 +256,9 @@ class LibraryState(Setting):
         for change in changes:
             row = change.row
             if row is None:
-                if id(change.holder) in self._paths and counts[id(change.holder)] > _MOST_MEANT:
+                if change.how == holders.CALLS:
+                    self._add(change.library, change, Verdict.GIVEN)
+                elif id(change.holder) in self._paths and counts[id(change.holder)] > _MOST_MEANT:
                     self.stay(change.library, f"too much has changed in {holders.text_of(change.path)}")
                 else:
                     yield change, Verdict.MEANT

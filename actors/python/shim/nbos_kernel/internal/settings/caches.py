@@ -27,7 +27,7 @@ _NEW_TABLES = frozenset({"BUILD_MAP", "BUILD_LIST"})
 # A reset has this in place of a value if it empties a table.
 _EMPTY = object()
 
-# The name of a cache, and the constant that it gets.
+# The name of a cache, and the value that it gets: None, MISSING or `_EMPTY`.
 _Reset = tuple[str, Any]
 
 
@@ -37,7 +37,8 @@ def counted(callee: Any, owner: Any) -> Iterator[Change]:
     for function in () if Context.has_older_nodes else holders.functions_of(owner if is_cleared else callee)[-1:]:
         holder = owner if is_a(owner, type) else sys.modules.get(function.__module__)
         key = f"{function.__name__}.{CLEAR}()" if is_cleared else f"{function.__name__}()"
-        if (path := holders.path_of(holder)) is not None and any(_caches([holder], _of_call(holder, key))):
+        is_for_effect = is_cleared or statements.returns_nothing(function.__code__)
+        if is_for_effect and (path := holders.path_of(holder)) is not None and any(_caches([holder], _of_call(holder, key))):
             before = holders.get(holder, CALLS, key)
             holders.put(holder, CALLS, key, now := 1 if before is MISSING else before + 1)
             yield Change(path, holder, CALLS, key, before, now)
@@ -72,7 +73,7 @@ def _caches(owners: list[Any], resets: Iterable[_Reset]) -> Iterator[tuple[Any, 
     """Each comes with its owner, its way and key there, and its constant. A setter may also reset other options, which are no caches."""
     homes = _homes(owners)
     for name, constant in resets:
-        is_filled = verdicts.is_named_as_cache(name) or any(writers.of(homes, name, is_table=it).fillers for it in (True, False))
+        is_filled = verdicts.is_named_as_cache(name) or bool(_fillers(homes, name))
         for owner in (*owners, *filter(None, map(sys.modules.get, homes))):
             cells = owner.__code__.co_freevars if type(owner) is FunctionType else ()
             how, key = (CELL, cells.index(name)) if name in cells else (ATTRIBUTE, name)
@@ -115,7 +116,13 @@ def _of_setters(homes: tuple[str, ...], names: tuple[str, ...], *, is_table: boo
 def _with_helpers(codes: list[CodeType], homes: tuple[str, ...]) -> list[_Reset]:
     called = {name for it in codes for name in it.co_names} - {"__init__"}
     helpers = [it for home in homes for it in writers.codes_of(home) if it.co_name in called and statements.returns_nothing(it)]
-    return [it for code in dict.fromkeys(codes + helpers) for it in _resets_in(code)]
+    resets = ((code, it) for code in dict.fromkeys(codes + helpers) for it in _resets_in(code))
+    # A function that fills a cache may first empty it, but only at some times.
+    return [it for code, it in resets if code.co_name not in _fillers(homes, it[0])]
+
+
+def _fillers(homes: tuple[str, ...], name: str) -> set[str]:
+    return writers.of(homes, name, is_table=True).fillers | writers.of(homes, name, is_table=False).fillers
 
 
 def _resets_in(code: CodeType) -> Iterator[_Reset]:
@@ -132,5 +139,5 @@ def _resets_in(code: CodeType) -> Iterator[_Reset]:
             value = steps[at - 1 - (step.opname == "STORE_ATTR")]
             if value.opname in _NEW_TABLES and not value.arg:
                 yield step.argval, _EMPTY
-            elif value.opname == "LOAD_CONST" and type(value.argval) in (bool, type(None)):
-                yield step.argval, value.argval
+            elif value.opname == "LOAD_CONST" and value.argval is None:  # a truth value could say that work is done
+                yield step.argval, None
