@@ -205,6 +205,41 @@ def test_a_table_behind_an_object_that_cannot_change_moves(tmp_path, name):
     check_beside_plain([with_library(tmp_path, LINKED[name]), asking, MOVE, "lib.put('a', lambda *it: 1)", MOVE, asking, CRASH, asking])
 
 
+# These options look like an import on demand, or like a cache.
+DISGUISED = {
+    "backend": "import json as _xp\ndef choose(name):\n    global _xp\n    _xp = __import__(name)\ndef ask(): return _xp.__name__",
+    "backend of an object": """
+import types
+_state = types.SimpleNamespace(xp=None)
+def choose(name): _state.xp = __import__(name)
+def ask(): return getattr(_state.xp, "__name__", None)
+""",
+    "folder of a cache": """
+import pathlib
+_cache_dir = pathlib.Path("/a")
+def choose(name):
+    global _cache_dir
+    _cache_dir = pathlib.Path(name)
+def ask(): return _cache_dir
+""",
+    "switch of a cache": """
+import types
+_cache = types.SimpleNamespace(hits=0, enabled=True)
+def choose(name): _cache.enabled = False
+def ask():
+    _cache.hits += 1
+    return _cache.enabled
+""",
+    "word of a set": "_words = {'pickle', 'the'}\ndef choose(name): _words.discard(name)\ndef ask(): return sorted(_words)",
+}
+
+
+@pytest.mark.parametrize("name", [it if it == "backend" else pytest.param(it, marks=pytest.mark.heavy) for it in DISGUISED])
+def test_an_option_that_looks_like_own_work_moves(tmp_path, name):
+    asking = "lib.ask()"
+    check_beside_plain([with_library(tmp_path, DISGUISED[name]), asking, "lib.choose('pickle')", MOVE, asking, CRASH, asking])
+
+
 def test_a_registry_in_a_frozen_dataclass_moves(tmp_path):
     source = """
 import dataclasses

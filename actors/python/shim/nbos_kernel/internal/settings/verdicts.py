@@ -6,6 +6,7 @@ import collections
 import contextvars
 import enum
 import os
+import pathlib
 import queue
 import re
 import sys
@@ -113,11 +114,17 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
     rows = list(_upwards(change.row))
     is_table = how in (ITEM, CONTENT)
     above = [it.key for it in rows if it.parent is not None and it.parent.how == ATTRIBUTE and not is_a(it.holder, type)]
-    if how == ATTRIBUTE and (type(key) is not str or key[:2] == "__" and before is MISSING or is_a(now, ModuleType)):
+    if how == ATTRIBUTE and (type(key) is not str or key[:2] == "__" and before is MISSING):
         return Verdict.OWN
+    if how == ATTRIBUTE and is_a(now, ModuleType):
+        # Most modules are imported on demand. A backend is chosen by the cell.
+        is_chosen = before is not MISSING and not is_fresh and (key in cell.stores or _is_set_by(change, rows, cell))
+        return Verdict.GIVEN if is_chosen else Verdict.OWN
     if how == ATTRIBUTE and not cell.stores.isdisjoint((key, key.lstrip("_"))):
         return Verdict.MEANT
     if any(_CACHE.search(str(it)) and it not in cell.names for it in above) and id(holder) not in cell.objects:
+        if how == ATTRIBUTE and len(rows) == 2 and _is_scalar(now):  # a cache has options beside its counts
+            return Verdict.GIVEN if not is_fresh and _is_set_by(change, rows, cell) else Verdict.OWN
         return Verdict.CACHE
     if is_table and any(_is_compiled_on_demand(it.holder, change.library) for it in rows):
         return Verdict.CACHE
@@ -147,7 +154,7 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
     is_switched = (
         type(now) not in (type(before), *ATOMS) and now is not MISSING and not is_fresh and not cell.names.isdisjoint(code.setters)
     )
-    if not (is_table or is_literal or is_switched) and (_OF_PROCESS.search(name) or type(now) not in ATOMS and _CACHE.search(name)):
+    if not (is_table or is_literal or is_switched) and (_OF_PROCESS.search(name) or not _is_scalar(now) and _CACHE.search(name)):
         return Verdict.OWN
     if how == CONTENT and _OF_PROCESS.search(name) and cell.names.isdisjoint(code.setters) and ATOMS.issuperset(map(type, now)):
         return Verdict.OWN
@@ -196,12 +203,22 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
         return Verdict.LIKELY
     # Modules that are imported on demand register their code, and a table with defaults gets empty entries.
     is_filled = any(map(callable, parts)) or type(now) in (dict, list, set) and not now or how == ITEM and type(key) is not str
-    if is_table and is_new and is_filled or is_a(holder, set) or before is MISSING and now is None and not is_table:
+    is_growing_set = is_a(holder, set) and not (is_near and how == CONTENT and before is not MISSING and len(now) < len(before))
+    if is_table and is_new and is_filled or is_growing_set or before is MISSING and now is None and not is_table:
         return Verdict.ALONG
     if how == ATTRIBUTE and now is True and is_new and not code.setters and not is_of_thread and key[:1] == "_":
         return Verdict.ALONG
     is_small = now is MISSING or holders.is_plain(added) or ends(now)
     return Verdict.LIKELY if is_small or not is_new or code.setters and not is_table or how == CONTEXT else Verdict.ALONG
+
+
+def _is_set_by(change: Change, rows: list[Row], cell: Evidence) -> bool:
+    code = _writers(change, rows)[1]
+    return not cell.names.isdisjoint(code.setters - code.fillers)
+
+
+def _is_scalar(value: Any) -> bool:
+    return type(value) in ATOMS or is_a(value, pathlib.PurePath)
 
 
 def without_own_work(judged: list[tuple[Change, Verdict]], cell: Evidence) -> list[tuple[Change, Verdict]]:
