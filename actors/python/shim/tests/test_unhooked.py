@@ -102,3 +102,18 @@ class Table:
     def __setstate__(self, state): self.column = state['column'].copy()
 """
     check_beside_plain([with_library(tmp_path, source), "table = lib.Table(); part = table.column", MOVE, "part[0] = 1; table.column"])
+
+
+def test_a_value_with_a_setter_stays_the_part_of_its_holder(tmp_path):
+    source = """
+class Range:
+    def __init__(self, text): self.text, self._wide = text, False
+    def __eq__(self, other): return self.text == other.text
+    def __hash__(self): return hash(self.text)
+    wide = property(lambda self: self._wide, lambda self, it: setattr(self, "_wide", it))
+class Need:
+    def __init__(self, text): self.range = Range(text)
+    def __reduce__(self): return Need, (self.range.text,)
+"""
+    made = "need = lib.Need('a'); part = need.range"
+    check_beside_plain([with_library(tmp_path, source), made, MOVE, "part.wide = True; need.range.wide", CRASH, "need.range is part"])

@@ -193,8 +193,10 @@ def _is_value(cls: Any) -> bool:
 
 
 def _can_change(cls: Any) -> bool:
-    """A tensor has a hash too, and compares by element."""
-    return not _is_value(cls) or (defines(cls, "__dlpack__") and defines(cls, "__setitem__"))
+    """A tensor has a hash too, and compares by element. A property with a setter also breaks Python's rule."""
+    if not _is_value(cls) or (defines(cls, "__dlpack__") and defines(cls, "__setitem__")):
+        return True
+    return any(type(it) is property and it.fset is not None for base in cls.__mro__ for it in vars(base).values())
 
 
 def _is_made_to_change(it: Any) -> bool:
