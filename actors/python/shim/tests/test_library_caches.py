@@ -134,15 +134,19 @@ def test_a_cache_stays_filled_unless_a_cell_empties_it(tmp_path):
 
 def test_a_setter_is_not_repeated_on_what_is_no_cache(tmp_path):
     source = """
-level, colour, handlers = 0, True, ["usual"]
+level, colour, handlers, _names, _cache = 0, True, ["usual"], {"usual": 1}, {}
 def configure(new):
-    global level, colour
+    global level, colour, _cache
     level = new
     colour = False
     handlers.clear()
+    _names.clear()
+    _names.update(usual=1)
+    _cache = None
+def name(it): return _names.setdefault(it, 2)
 def set_level(new):
     global level
     level = new
 """
-    asking = "lib.level, lib.colour, lib.handlers[:]"
+    asking = "lib.level, lib.colour, lib.handlers[:], lib.name('usual'), lib._cache"
     check_beside_plain([with_library(tmp_path, source), asking, MOVE, "lib.set_level(2)", MOVE, asking, CRASH, asking])

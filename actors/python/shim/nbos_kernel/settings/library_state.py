@@ -505,7 +505,7 @@ class LibraryState(Setting):
             if form == _AT_LEAST and type(own := holders.get(holder, how, key)) is int:
                 value = max(value, own)
             value = MISSING if form == _NONE else holders.find(value) if form == _NAMED else value
-            caches.put((path, holder, how, key), value, self._places.values())
+            caches.put((path, holder, how, key), value, self._places.values(), self._census.rows)
         rank = int(form.removeprefix(_RANKED)) if form.startswith(_RANKED) else 0
         self._places[member] = _Place(path, holder, how, key, original, rank=rank, is_counter=form == _AT_LEAST)
         for later in sorted((it for it in self._places.values() if it.holder is holder and 0 < rank < it.rank), key=lambda it: it.rank):
@@ -515,7 +515,7 @@ class LibraryState(Setting):
     def remove(self, member: str) -> None:
         place = self._drop(member)
         if place is not None and not place.is_counter and place.how not in (PROPERTY, SETTER):
-            caches.put((place.path, place.holder, place.how, place.key), place.original, self._places.values())
+            caches.put((place.path, place.holder, place.how, place.key), place.original, self._places.values(), self._census.rows)
 
     def applied(self) -> None:
         # A table that a cell has named travels by ``tables`` too, whose load takes out the entries that it does not know.

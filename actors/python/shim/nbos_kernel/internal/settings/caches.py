@@ -14,7 +14,7 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 from nbos_kernel.internal.settings import verdicts, writers
-from nbos_kernel.internal.settings.census import Change
+from nbos_kernel.internal.settings.census import Change, Row
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.objects.rebuild import Context
@@ -24,7 +24,7 @@ from nbos_kernel.settings.holders import ATTRIBUTE, CALLS, CELL, Path
 CLEAR = "cache_clear"
 _WEAK = (weakref.WeakKeyDictionary, weakref.WeakValueDictionary, weakref.WeakSet)
 _NEW_TABLES = frozenset({"BUILD_MAP", "BUILD_LIST"})
-# A reset has this in place of a value if it empties a table.
+# This value of a reset means that it empties a table.
 _EMPTY = object()
 
 # The name of a cache, and the value that it gets: None, MISSING or `_EMPTY`.
@@ -44,7 +44,7 @@ def counted(callee: Any, owner: Any) -> Iterator[Change]:
             yield Change(path, holder, CALLS, key, before, now)
 
 
-def put(place: tuple[Path, Any, str, Any], value: Any, members: Collection[Any]) -> None:
+def put(place: tuple[Path, Any, str, Any], value: Any, members: Collection[Any], rows: dict[int, Row]) -> None:
     """As `holders.put`, for a path with its holder, way and key. The places of the `members` travel themselves, so they are left alone."""
     path, holder, how, key = place
     before = holders.get(holder, how, key)
@@ -66,14 +66,17 @@ def put(place: tuple[Path, Any, str, Any], value: Any, members: Collection[Any])
         elif constant is not _EMPTY:
             holders.put(owner, *where, constant)
         elif type(it) in _WEAK or holders.container_of(type(it)):
-            it.clear()
+            # A setter that empties a table from the import also fills it again, which is not repeated here.
+            if (row := rows.get(id(it))) is None or row.anchor is not None or not row.began_filled:
+                it.clear()
 
 
 def _caches(owners: list[Any], resets: Iterable[_Reset]) -> Iterator[tuple[Any, Any, tuple[str, Any], Any]]:
-    """Each comes with its owner, its way and key there, and its constant. A setter may also reset other options, which are no caches."""
+    """Each cache comes with its owner, its way and key there, and its constant. A setter may also reset other options, which are no caches."""
     homes = _homes(owners)
     for name, constant in resets:
-        is_filled = verdicts.is_named_as_cache(name) or bool(_fillers(homes, name))
+        is_filled = constant is not MISSING and bool(writers.of(homes, name, is_table=False).fillers)
+        is_filled |= constant is _EMPTY and (verdicts.is_named_as_cache(name) or bool(_fillers(homes, name)))
         for owner in (*owners, *filter(None, map(sys.modules.get, homes))):
             cells = owner.__code__.co_freevars if type(owner) is FunctionType else ()
             how, key = (CELL, cells.index(name)) if name in cells else (ATTRIBUTE, name)

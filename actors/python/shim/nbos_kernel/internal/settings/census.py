@@ -39,7 +39,7 @@ _MOST_LATE = 300
 # Holders so far below a module, or below such an object, are still observed.
 _DEEPEST = 6
 _TABLES = frozenset({dict, list, set, collections.OrderedDict, collections.defaultdict})
-_WITH_DATA = DATA, LENGTH
+_WITH_DATA, _OF_TABLES = (DATA, LENGTH), (ITEM, CONTENT)
 _WEAK = weakref.WeakKeyDictionary
 # An instance of these classes is no holder of options, but may get a row.
 _OTHERS = frozenset(
@@ -63,6 +63,8 @@ class Row:
     cls: type
     # The older keys have another order now, which no change carries.
     is_reordered: bool = False
+    # The table had entries when it joined the census.
+    began_filled: bool = False
 
     def path(self) -> Path:
         row, steps = self, []
@@ -269,6 +271,8 @@ class Census:
                 (self._with_data if how in _WITH_DATA else known).setdefault(id(it), row)
                 if live is not None:
                     (block.polled if how in (CONTEXT, STATE, RESULT, *_WITH_DATA) else rows).append(row)
+                if how in _OF_TABLES:
+                    row.began_filled = bool(row.copy if how == ITEM else row.copy[None])
                 if depth == _DEEPEST:
                     continue
                 if how == CONTENT:
