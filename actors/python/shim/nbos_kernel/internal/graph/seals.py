@@ -116,13 +116,8 @@ def _is_current(group: Group) -> bool:
 
 def is_of_module(group: Group) -> bool:
     """Whether it has a module of the user, or a class from any module. Each is small, but one call into a package reaches hundreds."""
-    if (
-        not scanner.IS_LOADED
-        or len(group.names) == len(group.members)
-        or group.pins
-        or group.facts.identities
-        or scan_cost(group.facts) > _WORTH
-    ):
+    has_only_variables = len(group.names) == len(group.members)
+    if has_only_variables or not scanner.IS_LOADED or group.pins or group.facts.identities or scan_cost(group.facts) > _WORTH:
         return False
     made = (group.facts.classes[it.removeprefix(CLASS_PREFIX)] for it in group.members if is_class(it))
     return any(it.startswith(modules.PREFIX) for it in group.members) or any(it.__module__ != "__main__" for it in made)
