@@ -72,7 +72,7 @@ def put(place: tuple[Path, Any, str, Any], value: Any, members: Collection[Any],
 
 
 def _caches(owners: list[Any], resets: Iterable[_Reset]) -> Iterator[tuple[Any, Any, tuple[str, Any], Any]]:
-    """Each cache comes with its owner, its way and key there, and its constant. A setter may also reset other options, which are no caches."""
+    """Each cache comes with its owner, its way and key there, and its value. A setter may also reset options, which are left out."""
     homes = _homes(owners)
     for name, constant in resets:
         is_filled = constant is not MISSING and bool(writers.of(homes, name, is_table=False).fillers)
