@@ -39,6 +39,8 @@ def fetch(page: Page) -> None:
 
 def work(page: Page, user: str) -> None:
     log_in(page, user, LINK)
+    # Chromium cannot take a picture while it changes to the next page.
+    expect(page.get_by_role("button", name="Fetch and Open")).to_be_visible()
     page.screenshot(path="moving-in-link.png")
     fetch(page)
     page.locator(".jp-LauncherCard[data-category=Notebook]:visible", has_text="this project").click()
