@@ -77,3 +77,8 @@ row, x = weights[1], torch.randn(1, 300)
 """
     asking = "row += 1; weights.data_ptr() % 64, (x @ weights.T).tolist(), (x @ weights).tolist()"
     check_beside_plain([made, MOVE, asking, CRASH, asking])
+
+
+def test_a_look_at_broadcast_arrays_causes_no_warning():
+    made = "import numpy as np, warnings; warnings.simplefilter('error'); grid = lambda: np.broadcast_arrays(np.c_[:3], np.r_[:4])"
+    check_beside_plain([made, "a, b = grid(); many = [grid() for _ in range(1000)]", CRASH, "a + b, a.strides, many[5]"])

@@ -91,7 +91,7 @@ class Array(Kind):
         if root is array and not (array.dtype.hasobject or arrays.is_dense(array)):  # its views rely on its gaps
             span = arrays.span(array)
             return _view(array, Call(arrays.own, pickle.PickleBuffer(span), None, span.dtype, span.shape, "C", True), arrays.address(span))
-        layout = (arrays.class_of(array), array.dtype, array.shape, arrays.order_of(array), bool(array.flags.writeable))
+        layout = (arrays.class_of(array), array.dtype, array.shape, arrays.order_of(array), arrays.is_writeable(array))
         if array.dtype.hasobject:
             elements = pickler.elements(array) or arrays.elements_in_order(array)
             if type(elements) is list and (pickled := values.at_once(elements)):
@@ -104,7 +104,7 @@ class Array(Kind):
             return None
         if (base := array.base) is not None:
             is_simple = kind in "mM" and type(base) is numpy.ndarray and base.base is None
-            return (base, arrays.address(array), array.dtype, array.shape, array.strides, array.flags.writeable) if is_simple else None
+            return (base, arrays.address(array), array.dtype, array.shape, array.strides, arrays.is_writeable(array)) if is_simple else None
         if not array.flags.carray or not array.ndim:
             return None
         if kind != "O":
@@ -115,7 +115,7 @@ class Array(Kind):
         return array.dtype, array.shape, (is_asked and values.at_once(elements)) or elements
 
     def digest(self, array: Any) -> Found:
-        flags = f"{array.flags.c_contiguous}{array.flags.f_contiguous}{array.flags.writeable}"
+        flags = f"{array.flags.c_contiguous}{array.flags.f_contiguous}{arrays.is_writeable(array)}"
         layout = f"{full_name(type(array))} {array.dtype.str} {array.dtype} {array.shape} {array.strides} {flags}"
         below: list[Child] = []
         if array.size and array.dtype.itemsize:
@@ -374,7 +374,7 @@ def _items_of(array: Any) -> Any:
 
 
 def _view(array: Any, under: Any, start: int) -> Any:
-    layout = arrays.class_of(array), arrays.address(array) - start, array.shape, array.strides, array.dtype, bool(array.flags.writeable)
+    layout = arrays.class_of(array), arrays.address(array) - start, array.shape, array.strides, array.dtype, arrays.is_writeable(array)
     return arrays.view, (under, *layout), arrays.state_of(array), None, None, arrays.set_state
 
 
@@ -384,7 +384,7 @@ def _under(pickler: StatePickler, array: Any, root: Any) -> Any:
     base = array.base
     if base is root or not isinstance(base, numpy.ndarray) or not pickler.walked(base):
         return root
-    return base if base.flags.forc and not base.dtype.hasobject and base.flags.writeable >= array.flags.writeable else root
+    return base if base.flags.forc and not base.dtype.hasobject and arrays.is_writeable(base) >= arrays.is_writeable(array) else root
 
 
 def _part_of_strings(pickler: StatePickler, array: Any, root: Any) -> Any:
@@ -394,7 +394,7 @@ def _part_of_strings(pickler: StatePickler, array: Any, root: Any) -> Any:
     first, past = divmod(arrays.address(array) - arrays.address(root), root.itemsize)
     if past or first + array.size > root.size or any(stride < 0 for stride in array.strides):
         return pickler.ordinary(array)
-    return arrays.strings, (root, first, array.shape, array.strides, bool(array.flags.writeable))
+    return arrays.strings, (root, first, array.shape, array.strides, arrays.is_writeable(array))
 
 
 def _borrowed(pickler: StatePickler, array: Any, lender: Any) -> Any:
@@ -420,7 +420,7 @@ def _borrowed(pickler: StatePickler, array: Any, lender: Any) -> Any:
         return None
     if type(lender).__module__.partition(".")[0] in ("sklearn", "pandas", "scipy"):
         return None
-    layout = (arrays.class_of(array), arrays.address(array) - start, array.shape, array.strides, array.dtype, bool(array.flags.writeable))
+    layout = (arrays.class_of(array), arrays.address(array) - start, array.shape, array.strides, array.dtype, arrays.is_writeable(array))
     return arrays.borrow, (lender, *layout, type(array.base) is memoryview), arrays.state_of(array), None, None, arrays.set_state
 
 

@@ -48,7 +48,12 @@ def root_of(array: Any) -> tuple[Any, Any]:
 
 def owns(array: Any) -> bool:
     """An array from a pickle or from ``loadmat`` has a private `bytes` as its base, and writes into it."""
-    return bool(array.flags.owndata or (type(array.base) is bytes and array.flags.writeable))
+    return bool(array.flags.owndata or (type(array.base) is bytes and is_writeable(array)))
+
+
+def is_writeable(array: Any) -> bool:
+    """``flags.writeable`` warns for a result of ``broadcast_arrays``. The number is that of numpy's ABI."""
+    return bool(array.flags.num & 0x400)
 
 
 def address(array: Any) -> int:
@@ -238,7 +243,7 @@ def _over(memory: Any, cls: Any, offset: int, shape: Any, strides: Any, dtype: A
 @stored("arrays.view")
 def view(root: Any, cls: Any, offset: int, shape: Any, strides: Any, dtype: Any, writeable: bool) -> Any:
     """An array in the memory of another one."""
-    frozen = writeable and root.flags.owndata and not root.flags.writeable  # after the view was made
+    frozen = writeable and root.flags.owndata and not is_writeable(root)  # after the view was made
     if frozen:
         root.flags.writeable = True
     if root.flags.forc and not root.dtype.hasobject:
@@ -281,7 +286,7 @@ def part_of_tree(tree: Any, part: str) -> Any:
 @stored("arrays.void")
 def void(root: Any, cls: Any, offset: int, dtype: Any) -> Any:
     """A row of a structured array, as numpy's indexing gives it."""
-    return view(root, None, offset, (), (), dtype, bool(root.flags.writeable))[()]
+    return view(root, None, offset, (), (), dtype, is_writeable(root))[()]
 
 
 def tensor_bytes(lender: Any) -> Any:

@@ -25,7 +25,7 @@ def describe(array: Any) -> tuple[Any, ...]:
     lender: Any = type(array.base)
     if array.nbytes >= BUFFER_MIN or not array.itemsize or (array.dtype.hasobject and array.dtype is not numpy.dtype(object)):
         return ()
-    layout = array.dtype, array.flags.writeable, *array.shape, *array.strides
+    layout = array.dtype, arrays.is_writeable(array), *array.shape, *array.strides
     if array.flags.owndata and array.dtype.hasobject:
         return (b"", (of_objects, *array.tolist())) if array.flags.carray and array.ndim == 1 and array.size < MANY else ()
     if arrays.owns(array):
@@ -42,7 +42,7 @@ def _keeps_its_layout(base: Any, view: Any) -> bool:
     """Whether the view can be made over a copy of its base."""
     if not base.size or (base.dtype.hasobject and base.dtype is not view.dtype):
         return False
-    return bool(base.flags.owndata or (base.flags.forc and base.flags.writeable >= view.flags.writeable))
+    return bool(base.flags.owndata or (base.flags.forc and arrays.is_writeable(base) >= arrays.is_writeable(view)))
 
 
 def witnesses(array: Any) -> tuple[int, ...]:

@@ -382,13 +382,13 @@ def _share(walker: Walker, storage: Any, pointer: int) -> None:
 def _shared_array(storage: Any) -> Any:
     """The root of the array that `from_numpy` has made the storage of, if more than the storage can write into it."""
     array = torch_structs.lender_of(storage)
-    if array is None or not array.flags.writeable or HOMES.of(storage) is not None or TWINS.of_host(storage) is not None:
+    if array is None or not arrays.is_writeable(array) or HOMES.of(storage) is not None or TWINS.of_host(storage) is not None:
         return None
     box, array = [array], None
     # Each count has the argument of the question, and the references of the storage and the box, or that of the view.
     is_shared = sys.getrefcount(box[0]) > 3 or (box[0].base is not None and sys.getrefcount(box[0].base) > 2)
     root, lender = arrays.root_of(box[0])
-    if type(lender) is torch.Tensor and (root.flags.forc or not rebuild.Context.has_older_nodes) and root.flags.writeable:
+    if type(lender) is torch.Tensor and (root.flags.forc or not rebuild.Context.has_older_nodes) and arrays.is_writeable(root):
         return root
     return root if is_shared and (type(lender) is bytearray or (lender is None and arrays.owns(root))) else None
 

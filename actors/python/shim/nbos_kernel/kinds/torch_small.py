@@ -122,7 +122,7 @@ def _describe_array(array: Any) -> tuple[Any, ...]:
 
 
 def _layout_of(array: Any) -> tuple[Any, ...]:
-    return arrays.address(array), array.shape, array.strides, array.flags.writeable
+    return arrays.address(array), array.shape, array.strides, arrays.is_writeable(array)
 
 
 def _is_bare(it: Any, has_history: bool = False) -> bool:
