@@ -156,3 +156,36 @@ class A:
     asking = "[(vars(it).get('checks') is checks, it.__doc__, it.__name__) for it in map(vars(A).get, ('one', 'two'))], A.one()"
     changes = "check(vars(A)['two']); del vars(A)['one'].checks"
     check_beside_plain([made, MOVE, asking, CRASH, asking, changes, CRASH, asking])
+
+
+def test_the_dictionary_of_a_class_has_the_names_of_a_plain_kernel_in_their_order():
+    made = """
+import abc, dataclasses, enum
+class Plain:
+    'A text.'
+    x = 1
+    def __eq__(self, other): return True
+class Slots:
+    __slots__, y = ('b', 'a'), 2
+@dataclasses.dataclass
+class Abstract(abc.ABC):
+    v: int = 1
+class Colour(enum.Enum): RED = 1
+instances = Plain(), Slots(), Abstract()
+"""
+    look = "[list(vars(it)) for it in (Plain, Slots, Abstract, Colour)]"
+    check_beside_plain([made, look, MOVE, look, "Plain.w = 3; del Plain.x; Plain.x = 2", MOVE, look, CRASH, look])
+
+
+def test_a_class_keeps_attributes_whose_names_its_metaclass_has_too():
+    made = """
+class Meta(type):
+    size = property(lambda cls: 'of the class', lambda cls, value: print('set'))
+class Score(metaclass=Meta):
+    __name__, __bases__, size = 'iou', (1,), 3
+class Loss:
+    __name__ = property(lambda self: 'dice')
+score, loss = Score(), Loss()
+"""
+    look = "Score.__name__, score.__name__, score.__bases__, Score.size, score.size, Loss.__name__, loss.__name__"
+    check_beside_plain([made, MOVE, look, "Score.__name__ = 'Other'", MOVE, look, CRASH, look])

@@ -23,7 +23,7 @@ from nbos_kernel.internal.kinds.class_data import METHODS
 from nbos_kernel.internal.objects import folding
 from nbos_kernel.kinds import generated
 from nbos_kernel.objects import rebuild
-from nbos_kernel.objects.classify import ATOMS, covers_attributes, is_notebook_class, own_dict_member
+from nbos_kernel.objects.classify import ATOMS, covers_attributes, defines, is_notebook_class, own_dict_member
 from nbos_kernel.objects.codes import SOURCES
 from nbos_kernel.objects.kind import Kind, Sharing, full_name
 from nbos_kernel.objects.libraries import library_of
@@ -38,6 +38,8 @@ _OWN = frozenset(
     "__dict__ __weakref__ __module__ __qualname__ __doc__ __slots__ _abc_impl __abstractmethods__ __static_attributes__ "
     "__firstlineno__ __type_params__".split()
 )
+# The setters of `type` write these into the class's dictionary.
+_KEPT_IN_CLASS = frozenset("__module__ __doc__ __annotations__ __annotate__ __abstractmethods__ __type_params__".split())
 _BUILTIN = type(object.__new__)
 # What ctypes wants to know of a class when it is made.
 _LAYOUT = ("_pack_", "_anonymous_", "_fields_", "_flags_", "_restype_", "_argtypes_", "_type_", "_length_")
@@ -114,7 +116,8 @@ def _labels(cls: Any) -> tuple[str, str]:
 
 def _in_order(cls: Any, attributes: dict[str, Any]) -> list[str]:
     """Names as the class has them; cloudpickle sorts them."""
-    return [*(name for name in vars(cls) if name in attributes), *(name for name in attributes if name not in vars(cls))]
+    own = (name for name in vars(cls) if name in attributes or (name != "__slotnames__" and not rebuild.Context.has_older_nodes))
+    return [*own, *(name for name in attributes if name not in vars(cls))]
 
 
 def _attributes(cls: Any) -> dict[str, Any]:
@@ -162,9 +165,7 @@ def fill(cls: Any, attributes: dict[str, Any], whole: tuple[Any, ...] | None) ->
         stdlib.unregister_all(cls)  # an undo may lead to fewer
     registered = attributes.pop("_abc_impl", ())
     if "__dict__" in attributes:
-        # Only a class statement can set this name.
-        gc.get_referents(vars(cls))[0]["__dict__"] = attributes.pop("__dict__")
-        ctypes.PYFUNCTYPE(None, ctypes.py_object)(("PyType_Modified", ctypes.pythonapi))(ctypes.py_object(cls))
+        _set(cls, "__dict__", attributes.pop("__dict__"))
         covers_attributes.cache_clear()
     if whole is not None:
         bases, names, labels = whole
@@ -182,7 +183,7 @@ def fill(cls: Any, attributes: dict[str, Any], whole: tuple[Any, ...] | None) ->
         if type(value) is property and type(value.fget) is types.FunctionType and value.fget.__qualname__.endswith(f".{name}"):
             vars(property)["__set_name__"](value, cls, name)  # its errors show this name
     if whole is not None:
-        _reorder(cls, [name for name in whole[1] if name in vars(cls) and name not in _OWN])
+        _reorder(cls, whole[1])
         if "__abstractmethods__" in attributes:
             cls.__abstractmethods__ = attributes["__abstractmethods__"]  # `type` keeps a flag beside it
     for subclass in registered:
@@ -196,23 +197,44 @@ def fill(cls: Any, attributes: dict[str, Any], whole: tuple[Any, ...] | None) ->
 def _set(cls: Any, name: str, value: Any) -> None:
     """Without asking the metaclass, except one of C that allows nothing else."""
     how: Any = type(cls).__setattr__
-    (how if isinstance(how, types.WrapperDescriptorType) else type.__setattr__)(cls, name, value)
+    if _is_covered(cls, name):
+        with _own_dictionary(cls) as own:
+            own[name] = value
+    else:
+        (how if isinstance(how, types.WrapperDescriptorType) else type.__setattr__)(cls, name, value)
 
 
 def _delete(cls: Any, name: str) -> None:
     how: Any = type(cls).__delattr__
-    (how if isinstance(how, types.WrapperDescriptorType) else type.__delattr__)(cls, name)
+    if _is_covered(cls, name):
+        with _own_dictionary(cls) as own:
+            del own[name]
+    else:
+        (how if isinstance(how, types.WrapperDescriptorType) else type.__delattr__)(cls, name)
+
+
+def _is_covered(cls: Any, name: str) -> bool:
+    """Whether only a class statement can set this name, because the metaclass has an attribute of its own there, such as ``__name__``."""
+    found = next((vars(it)[name] for it in type.mro(type(cls)) if name in vars(it)), None)
+    return name not in _KEPT_IN_CLASS and defines(type(found), "__set__")
+
+
+@contextmanager
+def _own_dictionary(cls: Any) -> Iterator[dict[str, Any]]:
+    own = gc.get_referents(vars(cls))[0]
+    # Python's cache of attributes does not keep the old values alive.
+    _old = own.copy()
+    yield own
+    ctypes.PYFUNCTYPE(None, ctypes.py_object)(("PyType_Modified", ctypes.pythonapi))(ctypes.py_object(cls))
 
 
 def _reorder(cls: Any, names: list[str]) -> None:
     """Code that goes through a class's dictionary sees the order of definition."""
-    wanted = set(names)
-    if [name for name in vars(cls) if name in wanted] != names:
-        values = {name: vars(cls)[name] for name in names}
-        for name in names:
-            _delete(cls, name)
-        for name, value in values.items():
-            _set(cls, name, value)
+    own = gc.get_referents(vars(cls))[0]  # the class refuses some names, and no value changes
+    wanted = dict.fromkeys(name for name in names if name in own)
+    if [name for name in own if name in wanted] != list(wanted):
+        for name in wanted:
+            own[name] = own.pop(name)
 
 
 # Their hooks register a derived class by its fields, which a class does not have yet when it is made here. ``jax_options`` registers it.

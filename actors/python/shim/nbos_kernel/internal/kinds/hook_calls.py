@@ -16,7 +16,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from types import CodeType, FunctionType
+from types import CodeType, FunctionType, SimpleNamespace
 from typing import Any, NamedTuple
 
 from nbos_kernel.internal.objects import folding, layouts
@@ -212,3 +212,18 @@ class _Silence(threading.local):
 
 
 SILENCE = _Silence()
+_slot_names = vars(copyreg)["_slotnames"]
+
+
+@functools.wraps(_slot_names)
+def _without_note(cls: type) -> Any:
+    """Python notes the answer in the class, where the notebook's ``dir`` and ``vars`` would show it."""
+    if not hasattr(cls, "__slots__") and cls.__module__ in ("builtins", "collections"):
+        return []  # it takes no note, so each instance comes here
+    # One frame of cloudpickle, or of the class's hook, may lie between.
+    callers = filter(None, (caller := sys._getframe().f_back, caller and caller.f_back))
+    is_ours = is_made_here(cls) and any(str(it.f_globals.get("__name__")).startswith("nbos_kernel.") for it in callers)
+    return _slot_names(SimpleNamespace(__mro__=cls.__mro__, __slots__=()) if is_ours else cls)
+
+
+vars(copyreg)["_slotnames"] = _without_note
