@@ -91,6 +91,21 @@ except RuntimeError as error:
     assert type(error).__name__ == "PinnedError" and "'ext_task'" in str(error)
 else:
     raise AssertionError("it is here")
+# %% case: json_decoders
+import json
+ext_decoder = json.JSONDecoder(parse_int=str, object_pairs_hook=tuple, strict=False)
+# %% check
+assert ext_decoder.decode('{"a": 1, "b": "\t"}') == (("a", "1"), ("b", "\t"))
+# %% case: json_decoders_gone
+import json
+ext_decoder = json.JSONDecoder(parse_int=str)
+# %% check
+try:
+    ext_decoder.decode("1")
+except RuntimeError as error:
+    assert type(error).__name__ == "PinnedError" and "'ext_decoder'" in str(error)
+else:
+    raise AssertionError("it is here")
 # %% case: library_objects
 import reprlib
 reprlib.aRepr.maxlist = 2

@@ -1,7 +1,13 @@
 """The context variables of a notebook."""
 
-from beside import CRASH, check_beside_plain
+import pytest
+from beside import CRASH, MOVE, check_beside_plain
 
 
 def test_a_value_of_none_is_not_taken_for_the_default():
     check_beside_plain(["import contextvars; x = contextvars.ContextVar('x', default=1); x.set(None);", CRASH, "print(x.get())"])
+
+
+@pytest.mark.parametrize("made", ["held = decimal.getcontext()", "held = decimal.Context(); decimal.setcontext(held)"])
+def test_a_variable_stays_the_context_of_decimals_while_that_has_its_first_options(made):
+    check_beside_plain(["import decimal", made, MOVE, "held.prec = 6", "decimal.Decimal(1) / 3", CRASH, "held is decimal.getcontext()"])

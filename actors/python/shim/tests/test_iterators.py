@@ -75,3 +75,10 @@ def test_parsers_of_xml_go_on_in_their_process():
         session.move()
         session.move()
         assert session.run("next(events)[1].tag, parser.close().tag") == "('a', 'c')"
+
+
+@pytest.mark.skipif(sys.version_info >= (3, 14), reason="Python has given up the pickles of itertools")
+def test_a_groupby_remembers_a_group_that_was_read_in_part():
+    begin = "import itertools; groups = itertools.groupby('aaabbbcccd'); key, first = next(groups); next(first)"
+    second = "key, second = next(groups); key, next(second)"
+    check_beside_plain([begin, MOVE, second, CRASH, "next(second), list(first), [(key, list(it)) for key, it in groups]"])

@@ -110,6 +110,10 @@ class Drawing(Kind):
         if make is type(iterator) and make is not itertools.repeat and make.__name__[0] != "_" and not Context.has_older_nodes:
             unknown = {cls for cls in set(map(type, arguments)) if cls.__module__ != "builtins" and defines(cls, "__next__")}
             arguments = tuple(Call(Begun, it) if type(it) in unknown and not callable(it) else it for it in arguments)
+        if make is itertools.groupby and not rest and not Context.has_older_nodes:
+            # Python's hook forgets the key of the present group once an item of it was taken.
+            if keys := referents(iterator)[3 if sys.version_info >= (3, 12) else 2 :]:
+                return make, arguments, keys, None, None, go_on_in_group
         return make, arguments, *rest
 
 
@@ -125,6 +129,13 @@ class Count(Kind):
 
     def digest(self, count: Any) -> Found:
         return repr(count), []
+
+
+@stored("rebuild.go_on_in_group")
+def go_on_in_group(groups: Any, keys: list[Any]) -> None:
+    """Only a state with a waiting item can be set, so that item is taken at once."""
+    groups.__setstate__((keys[0], None, keys[0]))
+    next(vars(itertools)["_grouper"](groups, keys[0]))
 
 
 def has_begun(generator: Any) -> bool:

@@ -15,6 +15,8 @@ class DecimalContext(Setting):
     def __init__(self) -> None:
         self._text: tuple[int, str] = (0, "")
         self._own: tuple[Any, ...] = ()
+        # A variable may hold the context, and change it later.
+        self._is_held = False
 
     def ready(self) -> None:
         self._own = self._there()
@@ -27,14 +29,16 @@ class DecimalContext(Setting):
         context = decimal.getcontext()
         text = id(context), repr(context)  # all of it, and quick
         same, self._text = text == self._text, text
+        if not self._is_held and not scope.names.isdisjoint(("getcontext", "setcontext")):
+            same, self._is_held = False, True
         return same and not scope.reaches(("DefaultContext", "BasicContext", "ExtendedContext"))
 
     def read(self) -> tuple[Any, ...]:
         there = self._there()
-        return () if there == self._own else (decimal.getcontext(), *there)
+        return () if there == self._own and not self._is_held else (decimal.getcontext(), *there)
 
     def write(self, value: tuple[Any, ...]) -> None:
-        self._text = (0, "")
+        self._text, self._is_held = (0, ""), bool(value)
         context, _, *templates = value or (None, *self._own)
         for template, facts in zip((decimal.DefaultContext, decimal.BasicContext, decimal.ExtendedContext), templates):
             _set_facts(template, facts)
