@@ -375,3 +375,16 @@ def parse(): return {globals()[f"rule{it}"].prepare()[1][0] for it in range(150)
 """
     asking = "lib.parse(), lib.rule7.colour"
     check_beside_plain([with_library(tmp_path, source), "lib.rule7.colour = 1; lib.parse()", MOVE, asking, CRASH, asking])
+
+
+def test_a_module_that_has_its_globals_under_a_name_keeps_an_option_when_the_session_returns(tmp_path):
+    source = """
+_names = globals()
+key = _client = None
+def ask():
+    global _client, key
+    if _client is None: _client, key = [key], key
+    return key
+"""
+    begin = with_library(tmp_path, source)
+    check_beside_plain([begin, "lib.key = 'a'", MOVE, "lib.ask()", MOVE, "lib.key, lib.ask()", CRASH, "lib.key, lib.ask()"])

@@ -124,7 +124,7 @@ class Census:
         # The rows of objects that libraries have made since their import, by their place.
         self._late: dict[Any, _Block] = {}
         self._modules: set[str] = set()
-        # The tables of known libraries have rules of their own, also where another library has imported them.
+        # The globals of modules, and the tables of known libraries, have rules of their own, also where another library holds them.
         self._foreign: dict[int, Any] = {}
         self._is_holder = _Sorts()
         # The links in the new modules wait for the end of their walk, so that each holder gets its plain path if it has one.
@@ -141,9 +141,10 @@ class Census:
 
     def _extend(self, check: Callable[[], None]) -> None:
         self._modules.intersection_update(sys.modules)
-        names = vars(sys.modules["__main__"])
-        self._foreign[id(names)] = names
-        for name in [it for it in list(sys.modules) if it not in self._modules]:
+        new = [it for it in list(sys.modules) if it not in self._modules]
+        # After ``_names = globals()``, each global would be two places.
+        self._foreign |= {id(vars(it)): vars(it) for it in map(sys.modules.get, ("__main__", *new)) if type(it) is ModuleType}
+        for name in new:
             module = sys.modules.get(name)
             if is_a(module, ModuleType) and type(module).__module__ != "importlib.util" and (library := library_of(module)):
                 check()

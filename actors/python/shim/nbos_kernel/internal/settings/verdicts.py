@@ -13,7 +13,7 @@ import sys
 import weakref
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field
-from types import BuiltinFunctionType, CodeType, FunctionType, MethodDescriptorType, ModuleType
+from types import BuiltinFunctionType, CodeType, FunctionType, MethodDescriptorType, MethodType, ModuleType
 from typing import Any
 
 from nbos_kernel.internal.settings import writers
@@ -122,6 +122,10 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
         return Verdict.GIVEN if is_chosen else Verdict.OWN
     if how == ATTRIBUTE and not cell.stores.isdisjoint((key, key.lstrip("_"))):
         return Verdict.MEANT
+    if how == ATTRIBUTE and key[:2] == key[-2:] == "__" and is_a(holder, type) and holder.__name__ not in cell.names:
+        # A metaclass may finish a class at its first use, as pydantic's does. Half of that work would damage another process.
+        if type(now) not in ATOMS and not holders.functions_of(now) and not any(map(_is_of_notebook, inside(now, ends, _MOST_NEAR))):
+            return Verdict.OWN
     if any(_CACHE.search(str(it)) and it not in cell.names for it in above) and id(holder) not in cell.objects:
         if how == ATTRIBUTE and len(rows) == 2 and _is_scalar(now):  # a cache has options beside its counts
             return Verdict.GIVEN if not is_fresh and _is_set_by(change, rows, cell) else Verdict.OWN
@@ -168,6 +172,8 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
     if code.fillers and not (is_called or is_set_up) and not (is_literal and type(now) is not int):
         if not cell.names.isdisjoint(code.starters):
             return Verdict.ALONG if type(now) in (bool, int) and is_new else Verdict.MEANT
+        if code.starters and how == ATTRIBUTE and type(now) is dict and any(map(_is_code_of_notebook, (*now, *now.values()))):
+            return Verdict.GIVEN  # a class gets a table of its own when a metaclass registers the notebook's code
         # A flag that is cleared on demand says that some work is done, as one that is set does.
         is_count = (type(now) in (int, float) or before is True and now is False) and not code.takers
         if is_count or is_new and not (code.takers and (is_literal or id(now) in cell.objects)):
@@ -408,6 +414,10 @@ def added_to(before: Any, now: Any) -> Iterator[Any]:
 
 def _is_of_notebook(it: Any) -> bool:
     return is_made_here(it) or is_made_here(type(it))
+
+
+def _is_code_of_notebook(it: Any) -> bool:
+    return is_made_here(it.__self__ if type(it) is MethodType else it)
 
 
 def _is_of_process(it: Any) -> bool:
