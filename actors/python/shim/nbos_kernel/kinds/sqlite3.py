@@ -64,7 +64,7 @@ class Connection(Named):
             return pickler.pin(connection, "it belongs to another thread")
         sensitive = _plain(connection, "SELECT 'a' LIKE 'A'") == [(0,)]
         if _functions(connection) - _built_in(sensitive):
-            return pickler.pin(connection, "SQL calls functions of the notebook in it")
+            return pickler.pin(connection, "SQL calls functions of Python in it")
         temporary = _temporary(connection) if any(name == "temp" for _, name, _ in databases) else []
         if temporary is None:
             return pickler.pin(connection, "it has temporary tables that SQL does not tell how to make again")
