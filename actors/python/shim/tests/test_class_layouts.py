@@ -181,6 +181,9 @@ def test_a_class_keeps_attributes_whose_names_its_metaclass_has_too():
     made = """
 class Meta(type):
     size = property(lambda cls: 'of the class', lambda cls, value: print('set'))
+    def __getattr__(cls, name):
+        print(name)
+        raise AttributeError(name)
 class Score(metaclass=Meta):
     __name__, __bases__, size = 'iou', (1,), 3
 class Loss:

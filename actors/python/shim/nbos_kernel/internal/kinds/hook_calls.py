@@ -218,7 +218,7 @@ _slot_names = vars(copyreg)["_slotnames"]
 @functools.wraps(_slot_names)
 def _without_note(cls: type) -> Any:
     """Python notes the answer in the class, where the notebook's ``dir`` and ``vars`` would show it."""
-    if not hasattr(cls, "__slots__") and cls.__module__ in ("builtins", "collections"):
+    if cls.__module__ in ("builtins", "collections") and not hasattr(cls, "__slots__"):
         return []  # it takes no note, so each instance comes here
     # One frame of cloudpickle, or of the class's hook, may lie between.
     callers = filter(None, (caller := sys._getframe().f_back, caller and caller.f_back))
