@@ -215,7 +215,7 @@ def _delete(cls: Any, name: str) -> None:
 
 def _is_covered(cls: Any, name: str) -> bool:
     """Whether only a class statement can set this name, because the metaclass has an attribute of its own there, such as ``__name__``."""
-    found = next((vars(it)[name] for it in type.mro(type(cls)) if name in vars(it)), None)
+    found = next((vars(it)[name] for it in type(cls).__mro__ if name in vars(it)), None)
     return name not in _KEPT_IN_CLASS and defines(type(found), "__set__")
 
 

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 
 from nbos_kernel.internal.objects import folding, layouts
 from nbos_kernel.kinds import instances
-from nbos_kernel.objects import rebuild
+from nbos_kernel.objects import rebuild, survey
 from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.settings import statements
@@ -222,7 +222,9 @@ def _without_note(cls: type) -> Any:
         return []  # it takes no note, so each instance comes here
     # One frame of cloudpickle, or of the class's hook, may lie between.
     callers = filter(None, (caller := sys._getframe().f_back, caller and caller.f_back))
-    is_ours = is_made_here(cls) and any(str(it.f_globals.get("__name__")).startswith("nbos_kernel.") for it in callers)
+    homes = [str(it.f_globals.get("__name__")) for it in callers]
+    # A segment has thousands of instances, each of which would come here without the note.
+    is_ours = is_made_here(cls) and any(it.startswith("nbos_kernel.") for it in homes) and survey.__name__ not in homes
     return _slot_names(SimpleNamespace(__mro__=cls.__mro__, __slots__=()) if is_ours else cls)
 
 

@@ -143,7 +143,8 @@ class Census:
         self._modules.intersection_update(sys.modules)
         new = [it for it in list(sys.modules) if it not in self._modules]
         # After ``_names = globals()``, each global would be two places.
-        self._foreign |= {id(vars(it)): vars(it) for it in map(sys.modules.get, ("__main__", *new)) if type(it) is ModuleType}
+        modules = [it for it in map(sys.modules.get, new) if type(it) is ModuleType and library_of(it)]
+        self._foreign |= {id(vars(it)): vars(it) for it in (sys.modules["__main__"], *modules)}
         for name in new:
             module = sys.modules.get(name)
             if is_a(module, ModuleType) and type(module).__module__ != "importlib.util" and (library := library_of(module)):

@@ -122,10 +122,6 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
         return Verdict.GIVEN if is_chosen else Verdict.OWN
     if how == ATTRIBUTE and not cell.stores.isdisjoint((key, key.lstrip("_"))):
         return Verdict.MEANT
-    if how == ATTRIBUTE and key[:2] == key[-2:] == "__" and is_a(holder, type) and holder.__name__ not in cell.names:
-        # A metaclass may finish a class at its first use, as pydantic's does. Half of that work would damage another process.
-        if type(now) not in ATOMS and not holders.functions_of(now) and not any(map(_is_of_notebook, inside(now, ends, _MOST_NEAR))):
-            return Verdict.OWN
     if any(_CACHE.search(str(it)) and it not in cell.names for it in above) and id(holder) not in cell.objects:
         if how == ATTRIBUTE and len(rows) == 2 and _is_scalar(now):  # a cache has options beside its counts
             return Verdict.GIVEN if not is_fresh and _is_set_by(change, rows, cell) else Verdict.OWN
