@@ -192,3 +192,8 @@ score, loss = Score(), Loss()
 """
     look = "Score.__name__, score.__name__, score.__bases__, Score.size, score.size, Loss.__name__, loss.__name__"
     check_beside_plain([made, MOVE, look, "Score.__name__ = 'Other'", MOVE, look, CRASH, look])
+
+
+def test_the_source_of_a_class_from_a_file_of_the_notebook_is_found_after_a_move():
+    made = "open('shapes.py', 'w').write('size = 1\\nclass Square:\\n    sides = 4\\n'); import inspect, shapes"
+    check_beside_plain([made, CRASH, "inspect.getsource(shapes.Square)"])

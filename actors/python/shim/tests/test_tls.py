@@ -35,7 +35,7 @@ own.load_verify_locations(certificate); careless.verify_mode = ssl.CERT_REQUIRED
 
 
 def test_contexts_keep_their_certificates_and_options(site):  # noqa: F811
-    look = "[(ask(it), ask(it, 'localhost'), it.verify_mode, it.options) for it in (trusting, usual, given, careless, own)], own.label"
+    look = "[(ask(it), ask(it, 'localhost'), it.verify_mode, +it.options) for it in (trusting, usual, given, careless, own)], own.label"
     check_beside_plain([site, ASK, CONTEXTS, MOVE, look, CHANGES, CRASH, look, MOVE, look])
 
 

@@ -38,6 +38,8 @@ _OWN = frozenset(
     "__dict__ __weakref__ __module__ __qualname__ __doc__ __slots__ _abc_impl __abstractmethods__ __static_attributes__ "
     "__firstlineno__ __type_params__".split()
 )
+# A class statement gives these their values, and a skeleton lacks them.
+_OF_STATEMENT = ("__module__", "__doc__", "__firstlineno__", "__static_attributes__")
 # The setters of `type` write these into the class's dictionary.
 _KEPT_IN_CLASS = frozenset("__module__ __doc__ __annotations__ __annotate__ __abstractmethods__ __type_params__".split())
 _BUILTIN = type(object.__new__)
@@ -123,7 +125,7 @@ def _in_order(cls: Any, attributes: dict[str, Any]) -> list[str]:
 def _attributes(cls: Any) -> dict[str, Any]:
     attributes: dict[str, Any] = cloudpickle.class_getstate(cls)[0]
     # cloudpickle leaves out what a base has, too; either of them may be set to something else later.
-    names = (name for name in vars(cls) if name not in _OWN or name in ("__module__", "__doc__"))
+    names = (name for name in vars(cls) if name not in _OWN or name in _OF_STATEMENT)
     return attributes | {name: vars(cls)[name] for name in names if name not in attributes}
 
 
@@ -178,7 +180,8 @@ def fill(cls: Any, attributes: dict[str, Any], whole: tuple[Any, ...] | None) ->
         if cls.__bases__ != bases:
             with _no_subclass_hooks(bases):
                 cls.__bases__ = bases
-    for name, value in attributes.items():
+    # A new `__module__` deletes `__firstlineno__`, by which `inspect` finds the class's source.
+    for name, value in sorted(attributes.items(), key=lambda it: it[0] != "__module__"):
         _set(cls, name, value)
         if type(value) is property and type(value.fget) is types.FunctionType and value.fget.__qualname__.endswith(f".{name}"):
             vars(property)["__set_name__"](value, cls, name)  # its errors show this name

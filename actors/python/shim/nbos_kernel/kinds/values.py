@@ -51,6 +51,14 @@ class Value(Shown):
     )
 
 
+class DecimalContext(Kind):
+    types = (decimal.Context,)
+
+    def children(self, context: Any) -> Iterable[Any]:
+        """Since Python 3.13 the collector shows its flags and traps, whose class no module has."""
+        return [type(context), vars(context)] if type(context) is not decimal.Context and hasattr(context, "__dict__") else ()
+
+
 class Struct(Kind):
     types = (struct.Struct,)
     exact = True
