@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+import subprocess
 import time
 from collections.abc import Callable, Iterator
 
 import pytest
+from nbos_kernel.graph.work import command_of
 from replica import DEADLINE, Child, Manifest
 
 KEY = "@work"
@@ -79,6 +81,14 @@ pool = mp.Pool(2); pool.map(abs, range(4))
         manifest.take(result, "h1")
         manifest.barrier(child)
         assert work(manifest) == expected, cell
+
+
+def test_a_process_has_its_command_as_soon_as_it_is_started() -> None:
+    for _ in range(600):
+        with subprocess.Popen(["sleep", "60"]) as process:
+            command = command_of(str(process.pid), time.monotonic() + DEADLINE)
+            process.kill()
+        assert command == "sleep 60"
 
 
 def test_a_process_that_stands_by_reports_again_what_was_not_taken(pair: list[Child]) -> None:

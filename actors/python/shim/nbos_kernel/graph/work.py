@@ -49,6 +49,10 @@ _POOLS = ("multiprocessing", "loky", "joblib", "torch/_inductor/compile_worker",
 # The node marks a kernel and all that it starts with this limit, whose lowest bits are the kernel's id (`isolation/src/lineage.rs`).
 _RLIMIT_LOCKS = 10
 _PID_BITS = (1 << 22) - 1
+# Seconds that one look waits for the commands of processes that start.
+_START = 2.0
+# Fields of /proc/PID/stat, counted from the state.
+_FLAGS, _NICE, _END_OF_ENVIRONMENT = 6, 16, 48
 # Linux's `PF_EXITING`.
 _EXITING = 4
 # The cgroup of an isolated kernel has this in its path.
@@ -181,12 +185,11 @@ def _children() -> Iterator[tuple[str, Item, bool]]:
     pools = {
         pid for thread in threading.enumerate() for pid in getattr(thread, "processes", None) or ()
     }  # `ProcessPoolExecutor` has such threads
-    for pid in _ids() + _orphans():
+    ids, until = _ids() + _orphans(), time.monotonic() + _START
+    for pid in ids:
         with suppress(OSError):
-            # A process has no command while it starts or ends, which can take seconds for one of nbos with a low priority.
-            command = _text(f"/proc/{pid}/cmdline").replace("\0", " ").strip()
-            state = _text(f"/proc/{pid}/stat").rpartition(")")[2].split()
-            if state[0] == "Z" or int(state[6]) & _EXITING:
+            command = command_of(pid, until)
+            if command is None:
                 continue
             if "debugpy" in command or "nbos_kernel.audit" in command or "nbos_kernel.internal.audit" in command:
                 continue
@@ -194,6 +197,24 @@ def _children() -> Iterator[tuple[str, Item, bool]]:
             if pid in known:  # it was forked, and has the command of this one
                 waits, command = known[pid].daemon or int(pid) in pools, known[pid].name
             yield pid, {"kind": "process", "name": pid, "what": command}, waits
+
+
+def command_of(pid: str, until: float) -> str | None:
+    """None for a process that ends. Linux lets the parent go on before a new program has its command, so this waits for it."""
+    while True:
+        # The state is read on both sides, because the command goes at the start of an end, and comes at the end of a start.
+        is_starting = _state(pid)[_END_OF_ENVIRONMENT] == "0"
+        command, state = _text(f"/proc/{pid}/cmdline").replace("\0", " ").strip(), _state(pid)
+        if state[0] == "Z" or int(state[_FLAGS]) & _EXITING:
+            return None
+        # A process of nbos with a low priority can take seconds to start.
+        if command or not is_starting or int(state[_NICE]) > os.nice(0) or time.monotonic() >= until:
+            return command
+        time.sleep(0.001)
+
+
+def _state(pid: str) -> list[str]:
+    return _text(f"/proc/{pid}/stat").rpartition(")")[2].split()
 
 
 def _ids() -> list[str]:
@@ -220,7 +241,7 @@ def _orphans() -> list[str]:
         with suppress(OSError, IndexError):
             # The parent is a member where it is a sandbox.
             if pid not in (own, os.getppid()) and is_member(pid):
-                parents[pid] = int(_text(f"/proc/{pid}/stat").rpartition(")")[2].split()[1])
+                parents[pid] = int(_state(str(pid))[1])
     return [str(pid) for pid, parent in parents.items() if pid != own and parent not in parents]
 
 
