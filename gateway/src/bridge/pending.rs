@@ -99,7 +99,7 @@ pub(crate) struct Request {
     is_stopped: bool,
     /// Its client was given its reply before it came.
     has_reply: bool,
-    /// The epoch of the last executor that has taken it.
+    /// The epoch of the first executor that has taken it.
     queued_in: Option<Epoch>,
 }
 
@@ -214,10 +214,11 @@ impl Pending {
         }
     }
 
-    /// The executor of this epoch has put the request into its queue.
+    /// The executor of this epoch has put the request into its queue. The first epoch stays, because a successor that aborts the cell
+    /// takes it too, and its reply may be lost.
     pub(crate) fn queued_in(&mut self, seq: u64, epoch: Epoch) {
         if let Some(request) = self.list.iter_mut().find(|request| request.seq == seq) {
-            request.queued_in = Some(epoch);
+            request.queued_in.get_or_insert(epoch);
         }
     }
 

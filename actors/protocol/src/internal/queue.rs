@@ -19,7 +19,7 @@ pub struct QueueMeta {
     pub after: Option<String>,
     /// Such a cell has failed.
     pub is_stopped: bool,
-    /// The epoch of the last executor in whose queue this cell has stood.
+    /// The epoch of the first executor in whose queue this cell has stood.
     pub queued_in: Option<Epoch>,
 }
 

@@ -188,6 +188,26 @@ fn when_the_executor_dies_a_standby_is_sent_the_unanswered_cell_at_once() {
 }
 
 #[test]
+fn a_cell_names_its_first_queue_however_often_it_is_sent() {
+    let mut core = subscribed();
+    let mut actions = send(&mut core, 1, "a", "execute_request");
+    let mut peers = all_up();
+    for (lost, epoch) in [(0, 2), (1, 3)] {
+        let (ticket, ..) = submits(&actions).remove(0);
+        let answer = Answer::Reply(KernelReply::Accepted);
+        core.step(2, Event::Submitted { ticket, answer });
+        peers.insert(host(lost), Health::Down);
+        let (ticket, _) = subscribe(&core.step(2, Event::Peers(peers.clone()))).unwrap();
+        let answer = hello(epoch);
+        actions = core.step(2, Event::Subscribed { ticket, answer });
+        let [Action::Submit { message, .. }] = &actions[..] else {
+            panic!("{actions:?}");
+        };
+        assert_eq!(QueueMeta::of(&RequestMeta::of(message)).queued_in, Some(Epoch(1)));
+    }
+}
+
+#[test]
 fn a_cell_that_nobody_takes_ends_with_an_error() {
     let mut core = Core::new(NodeName::from("gateway"), limits(), 3);
     core.step(0, Event::Placed((0..3).map(host).collect()));

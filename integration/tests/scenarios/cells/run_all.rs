@@ -1,7 +1,7 @@
 //! A cell that is cut stops the cells that were sent with it.
 
-use nbos::client::Framing;
-use nbos_integration::{Cells, Cluster, Kernel, Shape};
+use nbos::client::{Channel, Framing};
+use nbos_integration::{Cells, Cluster, Kernel, LONG, Shape, within};
 use serde_json::json;
 
 pub(crate) const LONG_CELL: &str = "import time; print('begun', flush=True); time.sleep(90)";
@@ -25,8 +25,11 @@ async fn a_lost_host_stops_the_waiting_cells_of_every_client() {
     let h3 = cluster.client_of("h3");
     let mut other = kernel.open_at(&h3, Framing::V1).await;
     other.send_together(&["done.append('other')"]).await;
-    // A gateway hands over its cells in order, and this one is answered at once.
-    kernel.open_at(&h3, Framing::V1).await.ok("%vars").await;
+    // A gateway keeps the order of one connection only, and this question is answered while the cell runs.
+    let info = other
+        .connection
+        .request(Channel::Shell, "kernel_info_request", json!({}));
+    within("the cell has reached h1", LONG, info).await.expect("an answer");
     cluster.node("h1").kill_9();
     assert_eq!(cells.ends(3).await, ["ExecutorLost", "aborted", "aborted"]);
     assert_eq!(other.ends(1).await, ["aborted"]);

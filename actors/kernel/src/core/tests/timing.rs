@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use nbos_mesh::Timing;
 use nbos_protocol::internal::{ErrorCode, KernelReply, KernelRequest};
+use serde_json::json;
 
 use super::solo::Solo;
 use crate::core::{Action, ChildCommand, Event, Liveness};
@@ -158,6 +159,21 @@ fn a_host_that_is_known_to_be_gone_is_not_waited_for() {
     kernel.other_renews(1, false);
     kernel.executor_is(Liveness::Ended { incarnation: 9 });
     assert_eq!(kernel.cuts_after().0, 120, "that was an earlier process of its host");
+}
+
+#[test]
+fn a_cut_aborts_the_cells_that_have_waited_since_its_epoch_or_longer() {
+    for (epochs_before_successor, is_aborted) in [(2, true), (1, true), (0, false)] {
+        let mut kernel = Solo::standby();
+        kernel.executor_is(Liveness::Ended { incarnation: 1 });
+        kernel.runs_on(1);
+        assert!(kernel.core.state().running().is_none());
+        let first = kernel.core.state().epoch().0 - epochs_before_successor;
+        kernel.submit_with("behind", &json!({"gpus": 0, "queue": {"queued_in": first}}));
+        kernel.runs_on(1);
+        assert_eq!(kernel.said("aborted") == 1, is_aborted, "{first}");
+        assert_eq!(kernel.core.state().running().is_none(), is_aborted, "{first}");
+    }
 }
 
 #[test]

@@ -45,7 +45,8 @@ impl Turn {
         };
         // The gateway of another client may not know the cell that was cut.
         let stood_behind = |(epoch, session): &(Epoch, String)| {
-            place.queued_in == Some(*epoch) && next.message.header_fields().is_some_and(|it| it.session != *session)
+            place.queued_in.is_some_and(|first| first <= *epoch)
+                && next.message.header_fields().is_some_and(|it| it.session != *session)
         };
         let has_run =
             || outcomes.seq_of(&next.msg_id).is_some() || state.suspended().is_some_and(|it| it.msg_id == next.msg_id);
