@@ -46,6 +46,56 @@ def test_a_called_numba_function_moves_with_the_globals_that_it_was_compiled_wit
         assert session.notices == session.pinned() == []
 
 
+FEATURES_OF_NUMBA = {
+    "parallel": (
+        """
+@numba.njit(parallel=True)
+def f(u):
+    count = 0
+    for i in numba.prange(len(u)):
+        for j in numba.prange(2): count += K
+    return count + (u * K).sum()""",
+        "f(np.ones(3))",
+    ),
+    "inline": ("inner = numba.njit(inline='always')(lambda x: x + K); f = numba.njit(lambda x: inner(x) * 2)", "f(1)"),
+    "generator": ("@numba.njit\ndef f(n):\n    for i in range(n): yield i * K", "list(f(3))"),
+    "classes": (
+        """
+import collections, enum
+Point, Sign = collections.namedtuple('Point', 'x y'), enum.IntEnum('Sign', 'PLUS MINUS')
+class Negative(Exception): pass
+@numba.njit
+def f(point, sign):
+    if point.x < 0: raise Negative('x')
+    return Point(point.x + K, sign == Sign.PLUS)""",
+        "f(Point(1, 2.0), Sign.PLUS), type(f(Point(1, 2.0), Sign.MINUS)) is Point",
+    ),
+    "ufuncs": (
+        """
+from math import exp
+f = numba.vectorize(lambda x: np.cos(x) + exp(x))
+@numba.guvectorize(['(f8[:], f8[:])'], '(n)->(n)')
+def g(x, out): out[:] = np.cumsum(x)""",
+        "f(np.ones(2)), g(np.ones(2)), f.__name__, f.__wrapped__(0)",
+    ),
+}
+
+
+@pytest.mark.parametrize("name", FEATURES_OF_NUMBA)
+def test_features_of_numba_move(name: str) -> None:
+    needs("numba")
+    definition, call = FEATURES_OF_NUMBA[name]
+    check_beside_plain(["import numba, numpy as np; K = 3", definition, f"{call}; K = 5", MOVE, call, CRASH, call])
+
+
+def test_a_stencil_is_pinned_without_numbas_compiler() -> None:
+    needs("numba")
+    with moving() as session:
+        session.run("import numba, numpy as np")
+        assert sent(session, "around = numba.stencil(lambda a: a[-1] + a[1]); around(np.ones(3))") < 100_000
+        assert session.pinned() == ["around"]
+
+
 def test_numbas_random_numbers_go_on_after_a_move() -> None:
     needs("numba")
     with moving() as session:
