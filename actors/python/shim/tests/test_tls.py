@@ -46,3 +46,9 @@ def test_a_private_key_stays_in_its_process(site, code):  # noqa: F811
         session.run("import ssl; it = ssl.create_default_context()", code)
         assert session.pinned() == ["it"] and "private key" in session.notices[0]
         assert b"PRIVATE KEY" not in session.manifest.rebuild()[1]
+
+
+def test_a_context_without_a_hash_works_and_is_pinned():
+    with moving() as session:
+        session.run("import ssl\nclass Context(ssl.SSLContext): __hash__ = None", "it = Context(ssl.PROTOCOL_TLS_CLIENT); it.set_ciphers('AES')")
+        assert session.pinned() == ["it"]

@@ -137,7 +137,7 @@ def is_notebook_class(cls: type) -> bool:
             return False
     except Exception:  # noqa: BLE001 - a metaclass may refuse anything
         return True
-    if _is_made_by_compiled_code(cls):
+    if _is_made_by_compiled_code(cls) or cls.__module__ != "__main__" and any(map(_is_hidden_and_compiled, cls.__bases__)):
         return False
     if cls.__module__ in cloudpickle.PICKLE_BY_VALUE_MODULES or cloudpickle.is_made_late(cls):
         return True
@@ -151,6 +151,13 @@ def _is_made_by_compiled_code(cls: type) -> bool:
     """Its module may have no file, as that of SWIG's pointers. A class statement never gives a class compiled methods of its own."""
     methods = types.WrapperDescriptorType, types.MethodDescriptorType
     return any(type(it) in methods and it.__objclass__ is cls for it in list(vars(cls).values()))
+
+
+def _is_hidden_and_compiled(base: type) -> bool:
+    """No other process can derive a class from such a one, as from the base of decimal's table of traps."""
+    if not base.__flags__ & _IMMUTABLE_TYPE or base in cloudpickle.BUILTIN_TYPE_NAMES:
+        return False
+    return cloudpickle.lookup_module_and_qualname(base, name=base.__qualname__) is None and exports.find(base, base.__module__) is None
 
 
 def is_loose(names: dict[str, Any]) -> bool:

@@ -9,7 +9,7 @@ import ssl
 import tempfile
 import warnings
 import weakref
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Hashable, Iterable
 from types import GetSetDescriptorType, MethodDescriptorType
 from typing import TYPE_CHECKING, Any
 
@@ -38,6 +38,8 @@ class Context(Recent):
     types = (_CONTEXT,)
 
     def stays(self, context: Any) -> str | None:
+        if not isinstance(context, Hashable):
+            return "its class has no hash"
         is_unknown = context not in _STEPS and _COMPILED.cert_store_stats(context)["x509"]
         return "it got its certificates before the kernel started" if is_unknown else _STAYS.get(context)
 
@@ -64,6 +66,8 @@ def _noted(method: Any) -> Callable[..., Any]:
     @functools.wraps(method)
     def call(context: Any, /, *arguments: Any, **keywords: Any) -> Any:
         result = method(context, *arguments, **keywords)
+        if not isinstance(context, Hashable):
+            return result
         try:
             step = _step(method.__name__, arguments, keywords)
         except (OSError, TypeError) as error:
