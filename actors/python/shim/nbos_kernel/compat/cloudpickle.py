@@ -14,14 +14,15 @@ from nbos_kernel.compat.library import Library
 LIBRARY = Library(
     "cloudpickle",
     checked={
-        "cloudpickle.cloudpickle": """_BUILTIN_TYPE_NAMES _DYNAMIC_CLASS_TRACKER_BY_ID _PICKLE_BY_VALUE_MODULES _builtin_type
-            _class_getstate _code_reduce _get_or_create_tracker_id _lookup_class_or_track _lookup_module_and_qualname
-            _should_pickle_by_reference Pickler._function_reduce"""
+        "cloudpickle.cloudpickle": """_BUILTIN_TYPE_NAMES _DYNAMIC_CLASS_TRACKER_BY_CLASS _DYNAMIC_CLASS_TRACKER_BY_ID
+            _PICKLE_BY_VALUE_MODULES _builtin_type _class_getstate _code_reduce _get_or_create_tracker_id _lookup_class_or_track
+            _lookup_module_and_qualname _should_pickle_by_reference Pickler._function_reduce"""
     },
 )
 LIBRARY.require()
 
 BUILTIN_TYPE_NAMES = cloudpickle._BUILTIN_TYPE_NAMES
+DYNAMIC_CLASS_TRACKER_BY_CLASS = cloudpickle._DYNAMIC_CLASS_TRACKER_BY_CLASS
 DYNAMIC_CLASS_TRACKER_BY_ID = cloudpickle._DYNAMIC_CLASS_TRACKER_BY_ID
 PICKLE_BY_VALUE_MODULES = cloudpickle._PICKLE_BY_VALUE_MODULES
 builtin_type = cloudpickle._builtin_type

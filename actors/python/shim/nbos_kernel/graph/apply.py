@@ -32,7 +32,7 @@ from nbos_kernel.internal.graph import destructors, seals
 from nbos_kernel.internal.graph.constants import CONSTANTS
 from nbos_kernel.internal.kinds import c_libraries
 from nbos_kernel.internal.kinds.identities import IDENTITIES
-from nbos_kernel.internal.objects import orders, scanner
+from nbos_kernel.internal.objects import orders, scanner, siblings
 from nbos_kernel.internal.objects.layouts import likely_sort
 from nbos_kernel.internal.objects.loading import Loaded
 from nbos_kernel.internal.settings import verdicts
@@ -285,7 +285,9 @@ class Apply:
         if not (self._session.unread or self._session.unloaded):  # else this very change may have brought their packages
             self._session.unread_since = environment.changed()
         waiting = sorted((it for it in waiting if not self._waits(*it)), key=lambda it: it[0]["rank"])  # classes before their users
+        known = len(rebuild.Context.classes)
         failures = _until_stuck(waiting, functools.partial(self._or_later, lambda _, payload: codec.skeletons(payload)))
+        siblings.put_in_order(list(rebuild.Context.classes.values())[known:])
         failed = {failure["key"] for failure in failures}
         stuck = _until_stuck([it for it in waiting if it[0]["key"] not in failed], functools.partial(self._or_later, self._load))
         if self.waiting and not self._may_ask:
@@ -538,16 +540,16 @@ def _is_unread(value: Any) -> bool:
 
 
 def _until_stuck(waiting: list[Received], step: Any) -> list[Failure]:
-    """Run `step` over all, again over those that failed, as long as any succeeds."""
+    """Run `step` over all, again over those that failed, as long as any succeeds or makes a class."""
     errors: list[tuple[Received, BaseException]] = []
     while waiting:
-        errors = []
+        errors, classes = [], len(rebuild.Context.classes)
         for item in waiting:
             try:
                 step(*item)
             except Exception as error:  # noqa: BLE001 - user code: constructors, __setstate__
                 errors.append((item, error))
-        if len(errors) == len(waiting):
+        if len(errors) == len(waiting) and len(rebuild.Context.classes) <= classes:
             break
         waiting = [item for item, _ in errors]
     return [Failure(group, error) for (group, _), error in errors]

@@ -155,7 +155,9 @@ class Codec:
                 variables[member] = Variable(member, value) if len(values) > 1 else value
         pins: dict[tuple[str, str], Pin] = {}
         if made:
-            sink, pickler = self.pickle(made, facts, made[0].__name__, of=made, skeletons=True)
+            # Bases and metaclasses come first, because a class of another group may stand between two of this one.
+            in_order = sorted(made, key=lambda cls: (len(type(cls).__mro__), len(cls.__mro__)))
+            sink, pickler = self.pickle(in_order, facts, made[0].__name__, of=made, skeletons=True)
             skeletons, pins = sink.parts, dict(pickler.pins)
         # All methods come first, then the rest of the classes, then what may hold instances of them.
         states.sort(key=lambda part: part.part[2] is not None)

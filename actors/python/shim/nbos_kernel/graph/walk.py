@@ -14,12 +14,11 @@ import itertools
 from collections.abc import Callable, Container, Iterator
 from typing import Any, TypeVar
 
-from nbos_kernel.compat import cloudpickle
 from nbos_kernel.internal.graph.facts import Facts as Facts
 from nbos_kernel.internal.graph.facts import OwnRef
 from nbos_kernel.internal.kinds import class_data, crowds, handles, parts, private_globals, queues
 from nbos_kernel.internal.kinds.identities import IDENTITIES
-from nbos_kernel.internal.objects import folding, scanner
+from nbos_kernel.internal.objects import folding, scanner, siblings
 from nbos_kernel.internal.objects.heap import Found, Scan, is_base
 from nbos_kernel.internal.objects.layouts import Sort, described, likely_sort
 from nbos_kernel.internal.objects.loading import items_of_queue
@@ -597,4 +596,4 @@ class Walker:
     def has_class(self, cls: type) -> None:
         """It needs this class, if that is the notebook's. Classes are members of their own."""
         if self._is_notebook_class(cls):
-            self.found.classes[cloudpickle.get_or_create_tracker_id(cls)] = cls
+            self.found.classes[siblings.identity(cls)] = cls

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.compat import c_types, cloudpickle, stdlib
 from nbos_kernel.internal.kinds.class_data import METHODS
-from nbos_kernel.internal.objects import folding
+from nbos_kernel.internal.objects import folding, siblings
 from nbos_kernel.kinds import generated
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import ATOMS, covers_attributes, defines, is_notebook_class, own_dict_member
@@ -50,8 +50,7 @@ Skeleton = tuple[str, Any, str, tuple[Any, ...], dict[str, Any]]
 
 
 def identity(cls: Any) -> str:
-    tracker_id: str = cloudpickle.get_or_create_tracker_id(cls)
-    return tracker_id
+    return siblings.identity(cls)
 
 
 def skeleton(cls: Any) -> Skeleton:

@@ -17,6 +17,7 @@ import site
 import sys
 import sysconfig
 import uuid
+from contextlib import suppress
 from types import BuiltinFunctionType, CellType, CodeType, FunctionType, ModuleType
 from typing import Any
 
@@ -335,9 +336,11 @@ def _part(value: Any, depth: int) -> Any:
 
 
 def is_own_module(name: Any, module: Any) -> bool:
-    if not isinstance(name, str) or not _may_travel(type(module)) or name.startswith(_FOREIGN):
+    if not isinstance(name, str) or name.startswith(_FOREIGN):
         return False
-    if _is_installed(module):
+    if _is_loaded_by_library(module):
+        return True
+    if not _may_travel(type(module)) or _is_installed(module):
         return False
     loader = getattr(getattr(module, "__spec__", None), "loader", None)
     if loader is not None and not type(loader).__module__.startswith(_LOADERS) and not is_made_here(type(loader)):
@@ -349,6 +352,20 @@ def is_own_module(name: Any, module: Any) -> bool:
         parent = sys.modules.get(name.partition(".")[0])
         return parent is module or not isinstance(parent, ModuleType) or TRACKED.identity(parent) is not None
     return True
+
+
+def _is_loaded_by_library(module: Any) -> bool:
+    """Whether a library's import hook has made the module from a file in the working directory, such as another notebook."""
+    if not is_a(module, ModuleType) or type(module).__basicsize__ != ModuleType.__basicsize__:
+        return False
+    spec = object.__getattribute__(module, "__dict__").get("__spec__")
+    if not is_a(spec, importlib.machinery.ModuleSpec) or str(type(spec.loader).__module__).startswith(_LOADERS):
+        return False
+    if not is_a(spec.loader, importlib.machinery.SourceFileLoader) or not isinstance(spec.origin, str) or below_installation(spec.origin):
+        return False
+    with suppress(OSError):
+        return os.path.abspath(spec.origin).startswith(os.path.join(os.getcwd(), ""))
+    return False
 
 
 def _may_travel(cls: type) -> bool:

@@ -49,7 +49,11 @@ class Sources(Setting):
         for name, entry in list(linecache.cache.items()):
             if name in self._start or len(entry) != 4 or "ipykernel_" in name:
                 continue
-            if not os.path.exists(name) if entry[1] is None else entry[0] < _LARGEST and not below_installation(entry[3]):
+            if entry[1] is None:  # code has put these lines there, as an importer of notebooks does
+                is_own = not (os.path.exists(name) and below_installation(name))
+            else:
+                is_own = entry[0] < _LARGEST and not below_installation(entry[3])
+            if is_own:
                 made[name] = entry
         return made or None
 
