@@ -50,5 +50,7 @@ def test_a_private_key_stays_in_its_process(site, code):  # noqa: F811
 
 def test_a_context_without_a_hash_works_and_is_pinned():
     with moving() as session:
-        session.run("import ssl\nclass Context(ssl.SSLContext): __hash__ = None", "it = Context(ssl.PROTOCOL_TLS_CLIENT); it.set_ciphers('AES')")
+        session.run(
+            "import ssl\nclass Context(ssl.SSLContext): __hash__ = None", "it = Context(ssl.PROTOCOL_TLS_CLIENT); it.set_ciphers('AES')"
+        )
         assert session.pinned() == ["it"]
