@@ -26,11 +26,13 @@ def test_subclasses_keep_their_order():
     made = """
 class Model: pass
 class Mixin: pass
+Alpha = None
 class Zeta(Model): pass
 class Alpha(Mixin, Model): pass
+class Gamma(Mixin): pass
 many = {name: type(name, (Model,), {}) for name in 'qwertyuiop'}
 """
-    look = "[it.__name__ for it in Model.__subclasses__()]"
+    look = "[it.__name__ for it in Model.__subclasses__() + Mixin.__subclasses__()]"
     later = "class Omega(Model): pass\nclass Beta(Model): pass"
     check_beside_plain([made, MOVE, look, later, "Zeta.changed = True", MOVE, look, CRASH, look])
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import graphlib
 import itertools
 import os
 from collections.abc import Iterable
@@ -22,21 +23,24 @@ def identity(cls: Any) -> str:
     known: str | None = cloudpickle.DYNAMIC_CLASS_TRACKER_BY_CLASS.get(cls)
     if known is not None:
         return known
-    for siblings in _families([cls]):
-        for it in siblings:
-            with suppress(Exception):  # a metaclass may refuse a hash
-                if is_notebook_class(it):
-                    _named(it)
+    families, order = _families([cls]), graphlib.TopologicalSorter[int]()
+    for elder, younger in itertools.chain.from_iterable(map(itertools.pairwise, families)):
+        order.add(id(younger), id(elder))
+    relatives = {id(it): it for family in families for it in family}
+    with suppress(Exception):  # a metaclass may refuse a hash, and assigned bases can make a circle
+        for it in filter(is_notebook_class, map(relatives.__getitem__, order.static_order())):
+            _named(it)
     return _named(cls)
 
 
 def put_in_order(loaded: Iterable[type]) -> None:
     """Groups are loaded in any order. A class whose bases are assigned again goes to the end of their lists."""
-    for siblings in _families(loaded):
-        with suppress(Exception):  # a metaclass may refuse that too
-            known = {found: it for it in siblings if (found := cloudpickle.DYNAMIC_CLASS_TRACKER_BY_CLASS.get(it))}
-            for _, found in itertools.dropwhile(lambda pair: pair[0] == pair[1], zip(known, sorted(known))):
-                _BASES.__set__(known[found], _BASES.__get__(known[found]))
+    tracker = cloudpickle.DYNAMIC_CLASS_TRACKER_BY_CLASS
+    with suppress(Exception):  # a metaclass may refuse that too
+        families = [{tracker[it]: it for it in family if it in tracker} for family in _families(loaded)]
+        if any(list(family) != sorted(family) for family in families):
+            for _, cls in sorted({found: it for family in families for found, it in family.items()}.items()):
+                _BASES.__set__(cls, _BASES.__get__(cls))
 
 
 def _named(cls: Any) -> str:
@@ -47,6 +51,11 @@ def _named(cls: Any) -> str:
 
 
 def _families(classes: Iterable[type]) -> list[list[type]]:
-    """The subclasses of each of their bases that is the notebook's."""
-    bases = {id(base): base for cls in classes for base in _BASES.__get__(cls)}
-    return [type.__subclasses__(base) for base in bases.values() if is_notebook_class(base)]
+    """The subclasses of each of their bases that is the notebook's, and those of the further bases of these subclasses."""
+    found: dict[int, list[type]] = {}
+    work = list(classes)
+    for base in (base for cls in work for base in _BASES.__get__(cls)):
+        if id(base) not in found:
+            found[id(base)] = type.__subclasses__(base) if is_notebook_class(base) else []
+            work += found[id(base)]
+    return list(found.values())
