@@ -23,7 +23,8 @@ def identity(cls: Any) -> str:
     known: str | None = cloudpickle.DYNAMIC_CLASS_TRACKER_BY_CLASS.get(cls)
     if known is not None:
         return known
-    families, order = _families([cls]), graphlib.TopologicalSorter[int]()
+    families = _families([cls])
+    order: graphlib.TopologicalSorter[int] = graphlib.TopologicalSorter()
     for elder, younger in itertools.chain.from_iterable(map(itertools.pairwise, families)):
         order.add(id(younger), id(elder))
     relatives = {id(it): it for family in families for it in family}
