@@ -72,8 +72,8 @@ def f(point, sign):
     ),
     "ufuncs": (
         """
-from math import exp
-f = numba.vectorize(lambda x: np.cos(x) + exp(x))
+import math
+f = numba.vectorize(lambda x: np.cos(x) + math.exp(x))
 @numba.guvectorize(['(f8[:], f8[:])'], '(n)->(n)')
 def g(x, out): out[:] = np.cumsum(x)""",
         "f(np.ones(2)), g(np.ones(2)), f.__name__, f.__wrapped__(0)",
@@ -86,6 +86,14 @@ def test_features_of_numba_move(name: str) -> None:
     needs("numba")
     definition, call = FEATURES_OF_NUMBA[name]
     check_beside_plain(["import numba, numpy as np; K = 3", definition, f"{call}; K = 5", MOVE, call, CRASH, call])
+
+
+def test_a_numba_ufunc_that_names_an_imported_function_is_pinned() -> None:
+    needs("numba")
+    with moving() as session:
+        session.run("import numba; from math import log as step; f = numba.vectorize(['f8(f8)'])(lambda x: step(x))")
+        session.run("from math import sqrt as step; f.note = 1")
+        assert session.pinned() == ["f"]
 
 
 def test_a_stencil_is_pinned_without_numbas_compiler() -> None:

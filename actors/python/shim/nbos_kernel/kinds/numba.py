@@ -9,7 +9,7 @@ import enum
 import functools
 import uuid
 from collections.abc import Iterable, Iterator
-from types import BuiltinFunctionType, ModuleType
+from types import ModuleType
 from typing import Any
 
 import numba
@@ -99,7 +99,7 @@ def _needs_registry(it: Any) -> bool:
 
 
 def _present_globals(function: Any) -> dict[str, Any]:
-    """Those that a function reads, with those of the functions that numba writes into it."""
+    """The globals that a function reads now. They include the globals of the functions that numba inlines into it."""
     found: dict[str, Any] = {}
     codes = [function.__code__]
     for code in codes:
@@ -113,10 +113,8 @@ def _present_globals(function: Any) -> dict[str, Any]:
 
 
 def _is_installed(it: Any) -> bool:
-    """Whether it is a module or a compiled function of a library, as `np` and `exp` are."""
-    if type(it) is ModuleType:
-        return TRACKED.of_globals(vars(it)) is None
-    return type(it) is numpy.ufunc or type(it) is BuiltinFunctionType and type(it.__self__) is ModuleType
+    """Whether the value is a module of a library. A function does not count, because its name may have meant another one before."""
+    return type(it) is ModuleType and TRACKED.of_globals(vars(it)) is None
 
 
 def _versions(function: Any) -> list[tuple[str, Any, dict[str, Any]]]:
