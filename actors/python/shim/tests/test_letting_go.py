@@ -70,3 +70,24 @@ def test_the_memory_of_a_large_value_is_free_at_once(session, value):
 def test_an_output_ends_when_ipython_lets_it_go(later):
     shown = ["import weakref, numpy as np; a = np.arange(3); w = weakref.ref(a)", "a", *later, "get_ipython();"]
     check_beside_plain([*shown, "%xdel a\nprint(w())", "_ = [3]", CRASH, "print(w(), _)"])
+
+
+CLASSES = [
+    "class A(Base):\n    table = [1]\n    def text(self): return super().__repr__()\nmade = [A() for _ in range(3000)]",
+    "class A(Base, Exception): pass\nmade = A(1)",
+    "class A(Base, np.ndarray): pass\nmade = np.ones(3).view(A)",
+    "class A(Base):\n    every = []\nmade = A.every; made.append(A())",
+]
+
+
+@pytest.mark.parametrize("moves", [0, 1, 2])
+@pytest.mark.parametrize("definition", CLASSES)
+def test_a_replaced_class_ends_at_a_collection_in_a_later_cell(session, definition, moves):
+    session.run("import gc\nclass Base: pass", definition)
+    for _ in range(moves):
+        session.move()
+    session.run(definition)
+    assert session.run("gc.collect(); print(Base.__subclasses__() == [A])") == "True"
+    session.move()
+    assert session.run("gc.collect(); print(Base.__subclasses__() == [A])") == "True"
+    assert session.run("del A, made", "gc.collect(); print(Base.__subclasses__())") == "[]"

@@ -176,6 +176,8 @@ class Apply:
             session.learn_those(session.groups.closure([COLLECTOR], set()))
         self._note_pinned(parts)
         self._note_outdated(classes, [*header["groups"], *header["deferred"]], failures)
+        if not (self.waiting or failures or header["deferred"]):
+            session.let_go(classes)
         return failures
 
     def _note_outdated(self, classes: list[str], sent: list[dict[str, Any]], failures: list[Failure]) -> None:

@@ -121,6 +121,7 @@ class Look:
     def _emit(self) -> None:
         groups, delta = self._session.groups, self._delta
         delta.deleted += [key for key, group in self._old.items() if not group.names and key not in groups.by_key]
+        self._session.let_go(member for group in self._old.values() for member in group.members)
         if len(self._changed) > 1:  # new names come elsewhere in the order that the namespace has here
             places = {name: place for place, name in enumerate(list(self._session.namespace))}
             self._changed.sort(key=lambda it: min((places.get(name, -1) for name in it[0].names), default=-1))

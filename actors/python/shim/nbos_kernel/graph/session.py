@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from typing import Any
 
+from nbos_kernel.compat import cloudpickle
 from nbos_kernel.gpu.cuda import CUDA, CudaRandom
 from nbos_kernel.graph.codec import Codec
 from nbos_kernel.graph.deferred import Deferred
@@ -21,7 +22,7 @@ from nbos_kernel.graph.work import Work
 from nbos_kernel.internal.graph import pin_search, seals
 from nbos_kernel.internal.graph.costs import Costs
 from nbos_kernel.internal.graph.stale import Stale
-from nbos_kernel.internal.objects import folding, scanner
+from nbos_kernel.internal.objects import by_class, folding, scanner
 from nbos_kernel.internal.packages.own import OwnPython
 from nbos_kernel.internal.settings.callbacks import Callbacks
 from nbos_kernel.internal.settings.descriptors import BareDescriptors
@@ -153,6 +154,14 @@ class Session:
             self.groups.unknown.pop(group.key, None)
         except Exception:  # noqa: BLE001 - not knowing them, it is sent once more
             group.fingerprint = None
+
+    def let_go(self, members: Iterable[str]) -> None:
+        """The classes among these that have no group now can end at the next collection, as in any Python."""
+        if left := [it.removeprefix(CLASS_PREFIX) for it in members if is_class(it) and it not in self.groups.by_member]:
+            by_class.forget([cls for cls in map(cloudpickle.DYNAMIC_CLASS_TRACKER_BY_ID.get, left) if cls is not None])
+            self.codec.refresh()
+            for tracker_id in left:
+                rebuild.Context.classes.pop(tracker_id, None)
 
     def learn_those(self, members: Collection[str]) -> None:
         """Every group that came from elsewhere and has one of these."""

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import builtins
-import functools
 from collections.abc import Iterable
 from contextlib import suppress
 from types import BuiltinFunctionType, GetSetDescriptorType, MemberDescriptorType
 from typing import TYPE_CHECKING, Any
 
+from nbos_kernel.internal.objects import by_class
 from nbos_kernel.internal.objects.layouts import adds_fields
 from nbos_kernel.kinds.instances import attributes_of, slots_of
 from nbos_kernel.objects.classify import is_a
@@ -44,7 +44,7 @@ class Error(Kind):
         return make, (cls, *arguments), state, None, None, fill
 
 
-@functools.lru_cache(maxsize=1024)
+@by_class.cached
 def _members(cls: Any) -> dict[str, Any]:
     """The descriptors of all that the instances keep outside their dictionaries, and that not every exception has."""
     found: dict[str, Any] = {}
@@ -65,7 +65,7 @@ def _fields(error: Any) -> dict[str, Any]:
     return fields
 
 
-@functools.lru_cache(maxsize=1024)
+@by_class.cached
 def _has_hidden_state(cls: Any) -> bool:
     """Whether a library's compiled code keeps something in the instances, which only their pickle hook can tell."""
     return all(adds_fields(cls, base) for base in cls.__mro__ if base is getattr(builtins, base.__name__, object))

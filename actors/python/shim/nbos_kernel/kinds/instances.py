@@ -10,14 +10,13 @@ from __future__ import annotations
 import collections
 import copyreg
 import ctypes
-import functools
 import sys
 import types
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from nbos_kernel.internal.objects import folding
+from nbos_kernel.internal.objects import by_class, folding
 from nbos_kernel.objects.classify import ATOMS, covers_attributes, is_notebook_class
 from nbos_kernel.objects.kind import stays
 from nbos_kernel.stored import stored
@@ -90,7 +89,7 @@ def _attributes(obj: Any) -> Any:
     return real_attributes(ctypes.py_object(obj), None) if covers_attributes(cls) else object.__getattribute__(obj, "__dict__")
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def _has_dict(cls: type) -> bool:
     """An exception for each instance with slots would take longer than its pickle."""
     return any("__dict__" in vars(base) for base in cls.__mro__)
@@ -121,7 +120,7 @@ def slots_of(obj: Any) -> dict[str, Any]:
     return slots_of_class(cls)
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def slots_of_class(cls: type) -> dict[str, Any]:
     bases = [base for base in reversed(cls.__mro__) if "__slots__" in vars(base)]
     found = ((base, name, it) for base in bases for name, it in vars(base).items() if type(it) is types.MemberDescriptorType)

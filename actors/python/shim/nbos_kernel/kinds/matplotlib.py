@@ -18,6 +18,7 @@ import matplotlib
 from nbos_kernel.compat import tables
 from nbos_kernel.internal.kinds.attributes import Recent
 from nbos_kernel.internal.kinds.shortcut import Shortcut
+from nbos_kernel.internal.objects import by_class
 from nbos_kernel.internal.objects.layouts import SignedByAttributes, is_only_attributes
 from nbos_kernel.kinds.instances import slots_of_class
 from nbos_kernel.objects.classify import ATOMS
@@ -284,7 +285,7 @@ class Transform(Part):
         return full_name(type(transform)), attributes(transform, skipped)
 
 
-@functools.lru_cache(maxsize=1024)
+@by_class.cached
 def _is_plain(cls: Any) -> bool:
     """Whether the dictionary is all that a part has."""
     return str(cls.__module__).startswith("matplotlib.") and is_only_attributes(cls) and not slots_of_class(cls)

@@ -24,7 +24,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from nbos_kernel.internal.kinds import constructors, hook_calls
-from nbos_kernel.internal.objects import layouts
+from nbos_kernel.internal.objects import by_class, layouts
 from nbos_kernel.kinds import instances
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import ATOMS, defines, is_a, is_notebook_class
@@ -59,7 +59,7 @@ class Hooks(NamedTuple):
     frees: bool
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def of(cls: type) -> Hooks | None:
     """None when none of the rules can apply to its instances."""
     definers = [next((base for base in cls.__mro__ if name in vars(base)), object) for name in (*HOOKS, "__del__")]
@@ -75,7 +75,7 @@ def _author(cls: type, hook: str) -> Any:
     return cls if type.__getattribute__(cls, "__module__") is not None else vars(cls)[hook]
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def container_shape(cls: type) -> instances.Shape | None:
     """Of a list, a dictionary or a set of a library that has no hooks. It travels as it is: pickle would fill it by its own methods,
     before it has the attributes that these need."""
@@ -189,7 +189,7 @@ def is_pointer(value: Any) -> bool:
     return points(cls) and (not issubclass(cls, _POINTERS) or bool(value))
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def points(cls: type) -> bool:
     return issubclass(cls, _POINTERS) or cls.__name__ == "PyCapsule" or cls.__module__ == "_cffi_backend"
 
@@ -236,7 +236,7 @@ def _is_given(name: str, attributes: dict[str, Any], state: Any, given: dict[int
     return id(value) in given and type(value) not in (int, bool, type(None))
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def _computed_by(cls: type, starts: tuple[str, ...]) -> frozenset[str]:
     """The attributes that these methods, and those that they call, set to something else than a constant or an empty container."""
     found: set[str] = set()

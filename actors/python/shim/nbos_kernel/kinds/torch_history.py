@@ -13,6 +13,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import Any
 
+from nbos_kernel.internal.objects import by_class
 from nbos_kernel.objects.pins import Pin, PinnedError, describe
 
 # A graph of more steps is not followed to the end: a pin needs no exact answer.
@@ -106,7 +107,7 @@ def _is_empty(saved: Any) -> bool:
     return False
 
 
-@functools.lru_cache(maxsize=1024)
+@by_class.cached
 def _saved_by(cls: type) -> tuple[str, ...]:
     return tuple(name.removeprefix("_raw_saved_") for name in dir(cls) if name.startswith("_raw_saved_"))
 

@@ -14,7 +14,7 @@ import zoneinfo
 from typing import Any
 
 from nbos_kernel.compat import c_types, cloudpickle
-from nbos_kernel.internal.objects import exports
+from nbos_kernel.internal.objects import by_class, exports
 from nbos_kernel.objects.originals import ORIGINALS
 
 # Immutable and without children: never a reason to join two variables.
@@ -66,7 +66,7 @@ def _has_holes(it: Any) -> bool:
     return (type(it) is tuple or type(it) is list) and len(gc.get_referents(it)) < len(it)
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def covers_attributes(cls: Any) -> bool:
     """Whether ``__dict__`` is a member of the class, and so does not give the attributes. A library's proxy stands for another object."""
     definer = next((base for base in cls.__mro__ if "__dict__" in vars(base)), object)
@@ -87,7 +87,7 @@ def defines(cls: type, name: str) -> bool:
     return False
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def speaks_at_its_end(cls: type) -> bool:
     """Whether Python code of a library runs when an instance is let go. Widgets and their comms are silenced in ``comms``."""
     bases = {f"{base.__module__}.{base.__qualname__}" for base in cls.__mro__}

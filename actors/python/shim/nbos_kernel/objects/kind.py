@@ -22,13 +22,13 @@ A class has the kinds of all its bases. Each question goes to the nearest kind t
 from __future__ import annotations
 
 import enum
-import functools
 import importlib
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from types import MemberDescriptorType
 from typing import TYPE_CHECKING, Any
 
+from nbos_kernel.internal.objects import by_class
 from nbos_kernel.internal.objects.plugins import PLUGINS
 from nbos_kernel.stored import stored
 
@@ -197,7 +197,7 @@ def _added_slots(cls: type) -> list[Any]:
     return [it for base in own for it in vars(base).values() if type(it) is MemberDescriptorType and it.__objclass__ is base]
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def known(cls: Any) -> Known:
     return Known(cls)
 

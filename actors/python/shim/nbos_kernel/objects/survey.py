@@ -13,7 +13,6 @@ import collections
 import copyreg
 import datetime
 import decimal
-import functools
 import io
 import pickle
 import sys
@@ -24,7 +23,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, compress
 from typing import Any
 
-from nbos_kernel.internal.objects import orders
+from nbos_kernel.internal.objects import by_class, orders
 from nbos_kernel.objects.classify import SHARED_BYTES, is_notebook_class
 
 # A container of so many items is cut into segments.
@@ -60,7 +59,7 @@ class Irregular(Exception):
     """The items cannot be a segment. The walk and the group's pickler take them one by one."""
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def is_value(cls: type) -> bool:
     """Whether the instances of a class cannot change, and travel as the pickle protocol says."""
     numpy: Any = sys.modules.get("numpy") if cls.__module__ == "numpy" else None

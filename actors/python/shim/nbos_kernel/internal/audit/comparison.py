@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dis
-import functools
 import os
 import pickle
 import random
@@ -18,6 +17,7 @@ from nbos_kernel.internal.audit.description import STAYS, Describer, Description
 from nbos_kernel.internal.audit.trust import package_of
 from nbos_kernel.internal.kinds import handles
 from nbos_kernel.internal.kinds.parts import ADDRESSES
+from nbos_kernel.internal.objects import by_class
 from nbos_kernel.objects import libraries
 from nbos_kernel.objects.classify import ATOMS, defines
 from nbos_kernel.objects.kind import full_name
@@ -169,7 +169,7 @@ def _is_argument(cls: Any, attribute: str, original: str | int | None) -> bool:
     return isinstance(original, str) and original not in _UNFILLED and attribute in _stored_arguments(cls)
 
 
-@functools.cache
+@by_class.cached
 def _stored_arguments(cls: type) -> set[str]:
     found = set()
     for maker in (getattr(base, name) for base in cls.__mro__ if libraries.library_of(base) for name in ("__new__", "__init__")):

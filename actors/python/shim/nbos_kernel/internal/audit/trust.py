@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import copyreg
 import enum
-import functools
 import sys
 from typing import Any
 
+from nbos_kernel.internal.objects import by_class
 from nbos_kernel.internal.objects.catalog import Trait, libraries_with
 from nbos_kernel.kinds.instances import Shape
 from nbos_kernel.objects import libraries
@@ -28,7 +28,7 @@ class Trust(enum.IntEnum):
     ALWAYS = 2
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def of(cls: Any) -> Trust:
     reduce = known(cls).reduce
     teacher = "" if reduce is None else type(getattr(reduce, "__self__", None)).__module__

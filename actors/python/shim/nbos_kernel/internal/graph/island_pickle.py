@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import operator
 import pickle
 import re
@@ -16,7 +15,7 @@ from nbos_kernel.graph.codec import Codec
 from nbos_kernel.graph.pickler import UNNAMED, ByNamePickler, Orders, StatePickler
 from nbos_kernel.internal.graph.facts import Facts
 from nbos_kernel.internal.kinds import dictionaries
-from nbos_kernel.internal.objects import orders, scanner
+from nbos_kernel.internal.objects import by_class, orders, scanner
 from nbos_kernel.internal.objects.panics import as_errors
 from nbos_kernel.kinds.tensor_device import MARK
 from nbos_kernel.objects.classify import ATOMS
@@ -118,7 +117,7 @@ class _Pickler(StatePickler):
         raise NoIsland
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def _can_change(cls: Any) -> bool:
     is_fixed = cls in ATOMS or cls in _SIZED or issubclass(cls, (type, ModuleType, CodeType, slice))
     return not is_fixed and (known(cls).sharing is Sharing.OBJECT or known(cls).walk is not None or cls in (MethodType, BuiltinMethodType))

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import copyreg
 import enum
-import functools
 from collections.abc import Container
 from typing import Any
 
-from nbos_kernel.internal.objects import layouts
+from nbos_kernel.internal.objects import by_class, layouts
 from nbos_kernel.kinds import instances, pickle_hooks
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.bytecode import code_stores
@@ -63,7 +62,7 @@ def is_derived(cls: Any) -> bool:
     return has_hooks and not _has_own_hooks(cls)
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def compiled_base(cls: Any) -> type | None:
     """The class of values, such as `timedelta`, whose hook a library's class has inherited. That hook would drop the attributes."""
     base = getattr(cls.__reduce__, "__objclass__", object)
@@ -93,7 +92,7 @@ def _only_finds(obj: Any, make: Any, arguments: Any) -> bool:
         return False
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def can_be_lost(cls: Any) -> bool:
     """Each process has its own members of an enumeration, so loading must not write into them."""
     has_hooks = cls in copyreg.dispatch_table or any(name in vars(it) for it in cls.__mro__[:-1] for name in pickle_hooks.HOOKS)
@@ -101,7 +100,7 @@ def can_be_lost(cls: Any) -> bool:
     return has_hooks and is_known and bool(cls.__dictoffset__) and not issubclass(cls, enum.Enum)
 
 
-@functools.lru_cache(maxsize=1024)
+@by_class.cached
 def _names(cls: type) -> frozenset[str]:
     """The attributes that the library's methods and descriptors can set, also by a name in a text."""
     members = [it for base in cls.__mro__ if not is_made_here(base) for it in vars(base).items()]

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import copyreg
 import dis
-import functools
 import gc
 import sys
 import weakref
@@ -18,7 +17,7 @@ from types import FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.internal.kinds import hook_calls
-from nbos_kernel.internal.objects import layouts
+from nbos_kernel.internal.objects import by_class, layouts
 from nbos_kernel.kinds import instances
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import ATOMS, is_a
@@ -85,13 +84,13 @@ def reduce(pickler: StatePickler, obj: Any, reduced: tuple[Any, ...], spare: Att
     return construct, (cls, make, arguments, *checks), (writes, fill, whole, spare), items, pairs, complete
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def _family(cls: Any) -> Any:
     """The first class from which this one has inherited a constructor."""
     return next((base for base in cls.__mro__[-2::-1] if "__new__" in vars(base)), cls)
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def _initial(cls: Any) -> Attributes:
     """The constants with which the constructors begin attributes, such as None for a hash that is computed later."""
     found = {}

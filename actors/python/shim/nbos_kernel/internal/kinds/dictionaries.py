@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import ctypes
-import functools
 import inspect
 from collections.abc import Container
 from contextlib import suppress
 from types import FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any
 
-from nbos_kernel.internal.objects import scanner
+from nbos_kernel.internal.objects import by_class, scanner
 from nbos_kernel.kinds import instances, pickle_hooks
 from nbos_kernel.objects.classify import ATOMS, covers_attributes
 from nbos_kernel.objects.pins import BOOK
@@ -24,7 +23,7 @@ MARK = b"\1\0\0\0"
 _set = ctypes.PYFUNCTYPE(ctypes.c_int, ctypes.py_object, ctypes.py_object, ctypes.c_void_p)(("PyObject_GenericSetDict", ctypes.pythonapi))
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def can_be_set(cls: Any) -> bool:
     return bool(cls.__dictoffset__) and not issubclass(cls, (type, ModuleType, FunctionType)) and not covers_attributes(cls)
 

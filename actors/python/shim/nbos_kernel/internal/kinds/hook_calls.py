@@ -19,7 +19,7 @@ from contextlib import ExitStack, contextmanager
 from types import CodeType, FunctionType, SimpleNamespace
 from typing import Any, NamedTuple
 
-from nbos_kernel.internal.objects import folding, layouts
+from nbos_kernel.internal.objects import by_class, folding, layouts
 from nbos_kernel.kinds import instances
 from nbos_kernel.objects import rebuild, survey
 from nbos_kernel.objects.libraries import library_of
@@ -79,12 +79,12 @@ def methods(cls: type, starts: tuple[str, ...]) -> Iterator[tuple[CodeType, list
                 seen.update(code.co_names)
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def has_foreign_hooks(cls: type) -> bool:
     return any(library_of(it) or is_made_here(it) for it in cls.__mro__[:-1] if not vars(it).keys().isdisjoint(_HOOKS))
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def _edits(cls: type) -> _Edits | None:
     found = list(methods(cls, _HOOKS))
     steps = [it for _, steps in found for it in steps]
@@ -94,7 +94,7 @@ def _edits(cls: type) -> _Edits | None:
     return _Edits(texts, {it.argval for it in steps if it.opname in ("STORE_ATTR", "DELETE_ATTR")})
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def _forces_and_passes(cls: Any) -> set[Any] | None:
     """The constants of a ``__getstate__`` that calls a method for its effect, and then gives all attributes as they are.
 

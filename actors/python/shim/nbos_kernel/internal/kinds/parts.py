@@ -7,7 +7,6 @@ A part may also be the value of one of the owner's *fields*, the attributes that
 from __future__ import annotations
 
 import ctypes
-import functools
 import gc
 import itertools
 import os
@@ -19,7 +18,7 @@ from types import FunctionType, GetSetDescriptorType
 from typing import Any, cast
 
 from nbos_kernel.internal.kinds import hook_calls
-from nbos_kernel.internal.objects import layouts
+from nbos_kernel.internal.objects import by_class, layouts
 from nbos_kernel.kinds import instances, pickle_hooks
 from nbos_kernel.objects.kind import Call, known
 from nbos_kernel.objects.libraries import library_of
@@ -115,7 +114,7 @@ def _first_address(obj: Any) -> int | None:
     return None if hasattr(type(obj), "__pyx_vtable__") else next((it for it in words_of(obj) if it in ADDRESSES and it != id(None)), None)
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def _fields(cls: Any) -> dict[str, Any]:
     found = ((name, it) for base in cls.__mro__[-2::-1] if library_of(base) for name, it in vars(base).items() if name[0] != "_")
     return {name: it for name, it in found if _has_compiled_setter(it)} if _library_of_compiled(cls) else {}
@@ -138,7 +137,7 @@ def _library(obj: Any) -> str | None:
     return _library_of_compiled(cls)
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def _library_of_compiled(cls: Any) -> str | None:
     """None for a class of Python, one with a kind, and one whose own hash and pickle show that its instances are values."""
     library = library_of(cls)

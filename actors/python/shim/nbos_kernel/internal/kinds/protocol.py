@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import copyreg
-import functools
 import inspect
 import sys
 from typing import Any
 
 from nbos_kernel.internal.kinds import hook_calls, unhooked
-from nbos_kernel.internal.objects import layouts
+from nbos_kernel.internal.objects import by_class, layouts
 from nbos_kernel.kinds import instances, pickle_hooks
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import covers_attributes, defines, is_a, is_notebook_class
@@ -19,7 +18,7 @@ from nbos_kernel.objects.libraries import library_of
 HEAP_TYPE = 1 << 9  # a class made by Python code
 BUILTIN_NEW = type(object.__new__)
 # Classes whose `__new__` takes the arguments that pickle gives it.
-PROVEN: set[type] = set()
+PROVEN = by_class.forgetful_set()
 
 
 def is_usual(cls: Any) -> bool:
@@ -57,7 +56,7 @@ def hides_its_hooks(obj: Any) -> bool:
     return True
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def _is_readable(cls: Any) -> bool:
     """Whether its instances are only attributes and items, and it has no hooks."""
     own = [base for base in cls.__mro__ if base not in (object, tuple, list, dict)]
@@ -89,17 +88,17 @@ def constructed(cls: Any, reduced: tuple[Any, ...]) -> Any:
     return reduced
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def _may_choose_a_class(cls: Any) -> bool:
     return not isinstance(cls.__new__, BUILTIN_NEW) and layouts.is_only_attributes(cls) and not answers_for_its_class(cls)
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def _makes_up_attributes(cls: type) -> bool:
     return defines(cls, "__getattr__")
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def answers_for_its_class(cls: type) -> bool:
     """Whether code of the class runs when an instance is asked for ``__class__``."""
     return any(not {"__class__", "__getattribute__"}.isdisjoint(vars(base)) for base in cls.__mro__ if base.__flags__ & HEAP_TYPE)

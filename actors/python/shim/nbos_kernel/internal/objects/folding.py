@@ -11,7 +11,7 @@ from contextlib import suppress
 from types import CellType, FunctionType, GetSetDescriptorType, MethodType, SimpleNamespace
 from typing import Any
 
-from nbos_kernel.internal.objects import layouts, scanner
+from nbos_kernel.internal.objects import by_class, layouts, scanner
 from nbos_kernel.internal.objects.orders import own_parts
 from nbos_kernel.objects.classify import is_a, is_notebook_class
 from nbos_kernel.objects.libraries import library_of
@@ -26,7 +26,7 @@ _KEYS = 26
 ALONE = sys.getrefcount(vars(_probe := SimpleNamespace()))
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def folds(cls: Any) -> bool:
     """Known libraries do their work in compiled code, so their instances are left alone."""
     with suppress(Exception):  # a metaclass may refuse anything
@@ -55,7 +55,7 @@ def fold_below(values: Iterable[Any], classes: Iterable[Any], ends: list[int]) -
             ends += map(id, rest)
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def _is_passed(cls: Any) -> bool:
     return layouts.is_all_python(cls) or bool(cls.__dictoffset__ and layouts.is_only_attributes(cls))
 

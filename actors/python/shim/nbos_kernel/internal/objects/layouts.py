@@ -6,7 +6,6 @@ import array
 import collections
 import copyreg
 import enum
-import functools
 import gc
 import itertools
 import struct
@@ -17,7 +16,7 @@ from types import CellType, FunctionType, GetSetDescriptorType, MemberDescriptor
 from typing import Any, NamedTuple
 
 from nbos_kernel.compat import sets, values
-from nbos_kernel.internal.objects import members, packed
+from nbos_kernel.internal.objects import by_class, members, packed
 from nbos_kernel.internal.objects.slot_hooks import HOOKS, only_pass_slots
 from nbos_kernel.objects.classify import defines, is_notebook_class
 from nbos_kernel.objects.digests import Named
@@ -286,7 +285,7 @@ def to_copy_beside_threads(cls: Any) -> Layout:
     return layout._replace(function=None) if callable((layout := to_copy(cls)).function) else layout
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def likely_sort(cls: type) -> Sort:
     """For the walk, as `to_copy` said once. Classes and arrays are no entries, but may lie among plain objects."""
     if issubclass(cls, type) or (sort := to_copy(cls).sort) is Sort.ARRAY:
@@ -295,7 +294,7 @@ def likely_sort(cls: type) -> Sort:
     return Sort.OTHER if cls in DESCRIBERS or sort is Sort.CONSTANT else sort
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def is_only_attributes(cls: Any) -> bool:
     """Whether `object.__new__` makes the instances, and compiled code keeps nothing in them."""
     return not adds_fields(cls, object) and not cls.__itemsize__ and not defines(cls, "__del__")

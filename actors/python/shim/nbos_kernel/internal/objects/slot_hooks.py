@@ -5,17 +5,17 @@ from __future__ import annotations
 import builtins
 import dataclasses
 import dis
-import functools
 from types import FunctionType, WrapperDescriptorType
 from typing import Any
 
+from nbos_kernel.internal.objects import by_class
 from nbos_kernel.objects.classify import defines
 
 HOOKS = frozenset({"__getstate__", "__setstate__"})
 _HARMLESS = (object, tuple, dict, zip, isinstance, dataclasses.fields)
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def only_pass_slots(cls: Any, slots: tuple[str, ...]) -> bool:
     """Tries the hooks on an instance full of markers. Hooks that compute, drop or add anything fail or give other values."""
     try:

@@ -11,6 +11,7 @@ from inspect import CO_NEWLOCALS
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
+from nbos_kernel.internal.objects import by_class
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.settings import statements
 from nbos_kernel.settings.modules import is_made_here
@@ -97,7 +98,7 @@ def of_functions(members: Iterable[Any], owner: type | None = None) -> list[Any]
     return [it for it in found if it is not None]
 
 
-@functools.lru_cache(maxsize=4096)
+@by_class.cached
 def of_library(cls: type) -> list[Any]:
     """A library has too many methods to take them all apart, so their bytes are searched first."""
     return of_functions([it for it in list(vars(cls).values()) if type(it) is FunctionType and _may_compare(it, cls)], cls)
