@@ -1,7 +1,7 @@
-"""A class of the notebook that derives from a library's keeps what it has added, which the pickle hook of its base does not know."""
+"""A class that derives from a known library's keeps what it has added, which the pickle hook of its base does not know."""
 
 import pytest
-from beside import CRASH, MOVE, check_beside_plain
+from beside import CRASH, MOVE, check_beside_plain, with_library
 from moving import moving
 
 IMPORTS = "import asyncio, collections, datetime, decimal, fractions, http.cookies, io, queue, random, threading, weakref, numpy as np"
@@ -19,6 +19,23 @@ def test_they_stay_with_their_aliases(body):
     naming = "for n, it in enumerate(x): globals()[f'rows{n}'] = it.rows"
     show = "print(x[:4], [(type(it).__name__, it._n, it.rows is globals()[f'rows{n}']) for n, it in enumerate(x)])"
     check_beside_plain([IMPORTS, BASES, making, naming, CRASH, show, "for it in x: it._n += 1", MOVE, show])
+
+
+LIBRARY = """
+import array, fractions, functools, io, pathlib, random, types, numpy as np, pandas as pd
+bases = {np.ndarray: [0], np.ma.MaskedArray: [[1]], pd.Series: [[1]], fractions.Fraction: (1, 3), pathlib.PosixPath: 'a', io.StringIO: 'a'}
+bases |= {random.Random: [1], array.array: 'b', functools.partial: [len], types.SimpleNamespace: ()}
+for base in bases: globals()[base.__name__] = type(base.__name__, (base,), BODY)
+def make(): return [globals()[base.__name__](*it) for base, it in bases.items()]
+"""
+
+
+@pytest.mark.parametrize("body", [{}, {"__slots__": ("rows", "_n")}], ids=["attributes", "slots"])
+def test_those_of_an_unknown_library_stay_too(body, tmp_path):
+    importing = with_library(tmp_path, LIBRARY.replace("BODY", repr(body)))
+    making = "x = lib.make()\nfor n, it in enumerate(x): object.__setattr__(it, 'rows', globals().setdefault(f'rows{n}', [])); it._n = 1"
+    show = "print([(type(it), it._n, it.rows, it.rows is globals()[f'rows{n}']) for n, it in enumerate(x)])"
+    check_beside_plain([importing, making, CRASH, show, "for it in x: it._n += 1", CRASH, show, "rows3.append(1)", MOVE, show])
 
 
 def test_a_table_whose_attributes_are_its_items_keeps_its_default():

@@ -259,6 +259,8 @@ class StatePickler(cloudpickle_package.Pickler):
         cls: Any = type(obj)
         if (hooks := pickle_hooks.of(cls)) is not None:
             return pickle_hooks.reduce(self, obj, hooks)
+        if additions.of_base(cls) is not None:
+            return additions.beside_base(obj, self.ordinary(obj))
         return additions.with_them(obj, self.ordinary(obj)) if additions.can_be_lost(cls) else self.ordinary(obj)
 
     def ordinary(self, obj: Any) -> Any:

@@ -172,8 +172,8 @@ class Known:
         if travel is not None:
             self.reduce = travel._travel if _answers(travel, "stays") else travel.reduce
         self.reach: Callable[[Search, Any], None] | None = None if reach is None else reach.reach
-        # The slots that the notebook has added to a class of others, which neither a kind nor a library's hook knows.
-        self.added_slots = _added_slots(cls)
+        # The slots that the notebook or an unknown library has added to a class of others, which neither a kind nor a hook knows.
+        self.added_slots = _added_slots(cls, travel)
         self.state = None if state is None or self.added_slots else state.state
         if digest is not None and digest.of_libraries and cls.__module__ == "__main__":
             digest = None
@@ -188,12 +188,15 @@ class Known:
         return found
 
 
-def _added_slots(cls: type) -> list[Any]:
+def _added_slots(cls: type, travel: Kind | None) -> list[Any]:
     # The package must import without cloudpickle, which plain Jupyter may lack. A statement would call the notebook's `__import__`.
     is_notebook_class = importlib.import_module("nbos_kernel.objects.classify").is_notebook_class
-    own = [base for base in cls.__mro__ if "__slots__" in vars(base) and is_notebook_class(base)]
-    if not own or all(map(is_notebook_class, cls.__mro__[:-1])):
+    library_of = importlib.import_module("nbos_kernel.objects.libraries").library_of
+    slotted = [base for base in cls.__mro__ if "__slots__" in vars(base)]
+    if not slotted or all(map(is_notebook_class, cls.__mro__[:-1])):
         return []
+    is_of_base = travel is not None and any(library_of(it) is None and _nearest(it, "reduce") is travel for it in cls.__mro__[1:])
+    own = [base for base in slotted if is_notebook_class(base) or (is_of_base and library_of(base) is not None)]
     return [it for base in own for it in vars(base).values() if type(it) is MemberDescriptorType and it.__objclass__ is base]
 
 

@@ -1,4 +1,4 @@
-"""Attributes that the user has added to an object of a known library, or to a class derived from one. Its pickle hook leaves them out."""
+"""Attributes that were added to an object of a known library, or to a class derived from one. Its pickle hook leaves them out."""
 
 from __future__ import annotations
 
@@ -51,6 +51,28 @@ def with_slots(obj: Any, reduced: Any) -> Any:
     return with_these(reduced, known(cls).in_added_slots(obj)) if is_copied else reduced
 
 
+def beside_base(obj: Any, reduced: Any) -> Any:
+    """The reduce value of a library's object, with the attributes and slots that the hook of its known base has left out."""
+    cls: Any = type(obj)
+    if type(reduced) is not tuple or reduced[-1] is pickle_hooks.set_whole or not _names_class(cls, reduced):
+        return reduced
+    state, own = (*reduced, None)[2], instances.all_attributes(obj)
+    names = own.keys() - (of_base(cls) or ())
+    names.difference_update(*(it for it in (state if type(state) is tuple else (state,)) if type(it) is dict))
+    added = {name: it for name, it in own.items() if name in names and not pickle_hooks.is_derived(name)} if names else {}
+    return with_these(reduced, added)
+
+
+@by_class.cached
+def of_base(cls: Any) -> frozenset[str] | None:
+    """The attributes of the known bases from which an unknown library's class has its pickle hooks. None for other classes."""
+    bases = [it for it in cls.__mro__[:-1] if library_of(it) is None]
+    has_hooks = any(name in vars(it) for it in bases for name in ("__reduce_ex__", "__reduce__", "__getstate__"))
+    if not has_hooks or library_of(cls) is None or cls in copyreg.dispatch_table or issubclass(cls, enum.Enum):
+        return None
+    return frozenset[str]().union(*map(_names, bases))
+
+
 def with_these(reduced: tuple[Any, ...], added: dict[str, Any]) -> Any:
     make, arguments, state, items, pairs, fill = (*reduced, None, None, None, None)[:6]
     return (make, arguments, (fill, state, added), items, pairs, pickle_hooks.set_whole) if added else reduced
@@ -72,9 +94,11 @@ def compiled_base(cls: Any) -> type | None:
 
 def loses_class(cls: Any, reduced: Any) -> bool:
     """Some hooks name their own class in place of the object's. A library that has made the class knows how to make it again."""
-    if type(reduced) is not tuple or reduced[0] is rebuild.pinned or not is_made_here(cls):
-        return False
-    return id(cls) not in map(id, (reduced[0], getattr(reduced[0], "__self__", None), *reduced[1]))
+    return type(reduced) is tuple and reduced[0] is not rebuild.pinned and is_made_here(cls) and not _names_class(cls, reduced)
+
+
+def _names_class(cls: Any, reduced: tuple[Any, ...]) -> bool:
+    return id(cls) in map(id, (reduced[0], getattr(reduced[0], "__self__", None), *reduced[1]))
 
 
 def _has_own_hooks(cls: Any) -> bool:
