@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from beside import MOVE, check_beside_plain, with_library
 from moving import moving
 from saving import EAGER
 
@@ -260,3 +261,29 @@ def test_a_training_that_is_to_yield_pins_a_copy_that_has_become_wrong(tmp_path)
         first, second, again = (point["place"] for point, _ in session.here.saves[:3])
         assert pinned == [[], [], ["total"]] and first != second == again
         assert len(session.notices) == 1 and "total._value is here 2.25 and there 2.0" in session.notices[0]
+
+
+AGENTS = """
+import functools, weakref
+class Cell:
+    def __init__(self, number): self.number = number
+    @functools.cached_property
+    def _cache(self): return -self.number
+    def __getstate__(self): return {"number": self.number}
+class Agent:
+    def __init__(self, number): self.cell, self.number = Cell(number), number; self.cell._cache
+class Small:
+    __slots__ = ("number",)
+    def __init__(self, number): self.number = number
+class Model:
+    def __init__(self):
+        self.agents = [Agent(it) for it in range(30)]
+        self.weak = weakref.WeakKeyDictionary({it: [] for it in self.agents})
+        self.sets = set(self.agents), weakref.WeakSet(self.agents), set(map(Small, range(30)))
+    def __getstate__(self): return vars(self)
+"""
+
+
+def test_the_order_of_addresses_is_no_difference(tmp_path):
+    show = "[it.number for it in model.weak], [sorted(it.number for it in one) for one in model.sets]"
+    check_beside_plain([with_library(tmp_path, AGENTS), "model = lib.Model()", MOVE, show])

@@ -43,3 +43,8 @@ def test_a_structure_that_points_to_its_own_kind_is_pinned():
         session.run("import ctypes as c\nclass Link(c.Structure): pass\nLink._fields_ = [('next', c.POINTER(Link))]; other = 1")
         session.move()
         assert session.run("other") == "1" and session.pinned() == ["Link"]
+
+
+def test_the_functions_of_ctypes_itself_travel_by_name():
+    use = "text = create_string_buffer(3); memset(text, 65, 2); memmove(text, b'b', 1); text.value"
+    check_beside_plain(["from ctypes import *", MOVE, use, CRASH, use])

@@ -330,10 +330,12 @@ class Digest:
             items = dict.items(obj) if base is dict else () if base in (set, frozenset) and size > _SMALL else base.__iter__(obj)
             return f"{kind.__name__} {size}", list(itertools.islice(items, _SMALL))
         # The slots of a library's value often keep its hash, which only one of the processes has computed.
-        attributes, slots = instances.attributes_of(obj), _slots(obj, kind) if self._is_notebooks(kind) else []
+        attributes = instances.attributes_of(obj)
+        slots = _slots(obj, kind) if self._is_notebooks(kind) or kind.__hash__ is object.__hash__ else []
         if attributes is not None or slots:
             named = [*itertools.islice((attributes or {}).items(), _SMALL * _SMALL), *slots]
-            pairs: list[Any] = sorted(named, key=lambda it: str(it[0]))[:_SMALL]
+            # Numbers and texts decide first, because the objects below may have caches that only one process has filled.
+            pairs: list[Any] = sorted(named, key=lambda it: (type(it[1]) not in (int, float, str), str(it[0])))[:_SMALL]
             return _name(kind), list(itertools.chain(*pairs))
         try:
             return _name(kind) + ADDRESS.sub("", repr(obj)), []

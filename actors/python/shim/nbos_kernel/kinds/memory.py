@@ -24,6 +24,8 @@ class Data(Kind):
         return [_owner(data), data._objects, type(data), *(getattr(data, "__dict__", None) or {}).values()]
 
     def reduce(self, pickler: StatePickler, data: Any) -> Any:
+        if callable(data) and (named := pickler.singleton(data)) is not None:  # `memset`
+            return named
         attributes = dict(getattr(data, "__dict__", None) or {})
         data.__reduce__()  # refuses pointers, which mean nothing in another process
         owner = _owner(data)

@@ -101,7 +101,7 @@ class Mapping(Kind):
         return additions.with_them(mapping, (empty, (type(mapping),), None, None, iter(list(mapping.items()))))
 
     def digest(self, mapping: Any) -> Found:
-        return f"{type(mapping).__name__} {len(mapping)}", [("<items>", frozenset(mapping.items()))]
+        return f"{type(mapping).__name__} {len(mapping)}", [("<items>", list(mapping.items()))]
 
 
 class Set(Kind):
