@@ -65,3 +65,13 @@ class Columns(list, enum.Enum): ALL = ['a']
 """
     show = "Columns.ALL.append(1); Screen.SMALL.width, Screen.SMALL.value, list(Columns.ALL), Columns.ALL.value"
     check_beside_plain([making, CRASH, show, MOVE, show, MOVE, show])
+
+
+def test_a_lazy_proxy_of_a_library_travels_as_itself(tmp_path):
+    proxy = """
+import re
+class Lazy:
+    def __init__(self, text): self.make = lambda: re.compile(text)
+    def __getattribute__(self, name): return getattr(object.__getattribute__(self, "make")(), name)
+"""
+    check_beside_plain([with_library(tmp_path, proxy), "x = [lib.Lazy('a+')]", CRASH, "type(x[0]), x[0].findall('baa')"])

@@ -94,3 +94,34 @@ def test_fine_tuning_finds_the_parameters_of_the_head():
     named = "names = {id(it): name for name, it in model.named_parameters()}"
     asked = "[names[id(it)] for it in model.parameters() if id(it) not in head]"
     check_beside_plain([made, named, MOVE, asked, CRASH, asked])
+
+
+TABLES = """
+import collections, weakref
+class Ordered:
+    def __init__(self, *items): self.items = {id(it): it for it in items}
+    def __contains__(self, it): return id(it) in self.items
+class Ticket:
+    def __init__(self, it): self.number = id(it)
+class Signal:
+    def __init__(self): self.senders, self.receivers = {}, collections.defaultdict(list, {0: []})
+    def connect(self, receiver, sender): self.senders[id(sender)] = weakref.ref(sender); self.receivers[id(sender)].append(receiver)
+    def send(self, sender): return [it() for it in self.receivers[id(sender)]]
+"""
+OF_LIBRARY = {
+    "table": ("a, b = [], []; x = lib.Ordered(a)", "a in x, b in x"),
+    "number beside it": ("a = [1]; x = lib.Ordered(a); ticket = lib.Ticket(a)", "x.items[ticket.number]"),
+    "weak table": ("class Own: pass\na = Own(); x = {'on': [lib.Signal()]}; x['on'][0].connect(lambda: 1, a)", "x['on'][0].send(a)"),
+    "many": ("rows = [[it] for it in range(3000)]; x = lib.Ordered(*rows[::2])", "rows.append([]); sum(it in x for it in rows)"),
+}
+
+
+@pytest.mark.parametrize("case", OF_LIBRARY)
+def test_the_table_of_a_library_finds_its_objects(case, tmp_path):
+    made, asked = OF_LIBRARY[case]
+    check_beside_plain([with_library(tmp_path, TABLES), made, CRASH, asked, MOVE, asked, MOVE, asked])
+
+
+def test_a_library_without_such_a_table_keeps_its_numbers(tmp_path):
+    named = "class Plot:\n    def __init__(self): self.number = id(self); self.label = f'plot {self.number}'"
+    check_beside_plain([with_library(tmp_path, named), "id(1); x = lib.Plot()", MOVE, "x.label == f'plot {x.number}'"])

@@ -7,6 +7,7 @@ the caches of libraries that it has never met. So it gets the graph itself.
 
 from __future__ import annotations
 
+import collections
 import itertools
 import math
 import re
@@ -111,10 +112,15 @@ class Describer(Digest):
         return text, [(step, it) for step, it in below[: 2 * _ITEMS] if not _CACHE.fullmatch(step) and not _is_named_key(step, it)]
 
     def _by_address(self, obj: Any, cls: type) -> Found | None:
-        """The values of a dictionary whose keys are addresses."""
-        if (by_id := is_by_address(obj)) or (cls is dict and obj and all(type(it) is int and it in ADDRESSES for it in obj)):
-            return f"dict by {'id' if by_id else 'address'} {len(obj)}", self._look(list(itertools.islice(obj.values(), _ITEMS)), list)[1]
-        return None
+        """The values of a dictionary with addresses as keys, and its other keys."""
+        if cls not in (dict, collections.defaultdict):
+            return None
+        keys = list(itertools.islice(obj, _ITEMS))
+        others = [it for it in keys if type(it) is not int or it not in ADDRESSES]
+        if not (by_id := is_by_address(obj)) and len(others) == len(keys):
+            return None
+        below = [*itertools.islice(obj.values(), _ITEMS), *(() if by_id else others)]
+        return f"dict by {'id' if by_id else 'address'} {len(obj)}", self._look(below, list)[1]
 
     def _data(self, obj: Any, cls: Any) -> Found | None:
         """An array or a table. Its place in memory is left out, because a library may copy it when it loads the object that has it."""

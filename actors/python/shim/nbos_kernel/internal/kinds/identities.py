@@ -1,21 +1,30 @@
 """A number that the notebook has got from ``id`` travels with its object, and loads as the address of the copy.
 
 Fine-tuning code often has ``head = set(map(id, model.fc.parameters()))``. The same numbers would match no parameter after a move.
+
+A library's numbers do the same once one of its objects has a table that finds values by their own ``id``. Other libraries may use such a
+number as a name, which has to stay.
 """
 
 from __future__ import annotations
 
+import collections
 import io
 import itertools
 import re
 import sys
+import weakref
 from collections.abc import Iterable
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 from nbos_kernel.internal.kinds.parts import ADDRESSES
+from nbos_kernel.internal.objects import by_class, layouts
 from nbos_kernel.internal.objects.orders import own_parts
+from nbos_kernel.kinds import pickle_hooks
 from nbos_kernel.objects.classify import ATOMS, is_a, referents
+from nbos_kernel.objects.kind import known
+from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.objects.pins import Placeholder
 from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.settings import statements
@@ -23,6 +32,11 @@ from nbos_kernel.stored import stored
 
 # A variable is searched in full only if so many of its objects, and so many items at both ends of each container, have such a number.
 _SAMPLE, _EDGE = 2000, 32
+# So many objects of a variable are searched for a library's table.
+_NEAREST = 200
+_HOLDERS = frozenset({list, tuple, dict, collections.defaultdict, collections.OrderedDict})
+# The libraries whose numbers follow their objects.
+_FOLLOWED: set[str] = set()
 # The search for the objects gives up after so many.
 _SEARCHED = 3_000_000
 _ALIGNMENT = 16
@@ -67,9 +81,12 @@ class Identities:
 
     def below(self, value: Any, namespace: dict[str, Any]) -> dict[int, Any]:
         """The objects whose numbers the value has."""
-        if not self._is_used or Context.has_older_nodes or not self.objects(_numbers(value, is_sample=True), namespace):
+        if type(value) not in ATOMS and (library := _library_with_table(value)) is not None:
+            self._is_used = True
+            _FOLLOWED.add(library)
+        if not self._is_used or Context.has_older_nodes or not self.objects(_numbers(value, is_sample=True), namespace, value):
             return {}
-        found = self.objects(_numbers(value, is_sample=False), namespace)
+        found = self.objects(_numbers(value, is_sample=False), namespace, value)
         # A label cannot change, so the numbers that are looked up by it have to stay too.
         variables = [it for name, it in list(namespace.items()) if name[:1] != "_" and name not in ("In", "Out")]
         return found if _labels(variables).isdisjoint(found) else {}
@@ -79,18 +96,22 @@ class Identities:
         is_bare = type(value) is int or (type(value) is tuple and len(value) <= _EDGE and ATOMS.issuperset(map(type, value)))
         return is_bare and not any(self.below(it, namespace) for it in objects.values())
 
-    def objects(self, numbers: set[int], namespace: dict[str, Any]) -> dict[int, Any]:
-        """An address may be free by now, so it is never read. The variables are searched for an object that has it."""
-        wanted = numbers.difference(self._found, self._missed)
-        level, seen = list(namespace.values()) if wanted else [], {id(namespace)}
+    def objects(self, numbers: set[int], namespace: dict[str, Any], near: Any = None) -> dict[int, Any]:
+        """An address may be free by now, so it is never read. The variables are searched for an object that has it, `near` first."""
+        seen = {id(namespace)}
+        wanted = self._search(numbers.difference(self._found), [near], seen) - self._missed
+        self._missed |= self._search(wanted, list(namespace.values()) if wanted else [], seen)
+        return {it: self._found[it] for it in numbers if it in self._found}
+
+    def _search(self, wanted: set[int], level: list[Any], seen: set[int]) -> set[int]:
+        """Gives the numbers that stay without an object."""
         while wanted and level and len(seen) < _SEARCHED:
             new = {id(it): it for it in level if type(it) not in ATOMS and id(it) not in seen}
             seen.update(new)
             self._found.update((it, new[it]) for it in wanted.intersection(new))
             wanted = wanted.difference(new)
             level = [part for it in new.values() for part in _parts(it)] if wanted else []
-        self._missed |= wanted
-        return {it: self._found[it] for it in numbers if it in self._found}
+        return wanted
 
 
 IDENTITIES = Identities()
@@ -102,6 +123,38 @@ def identity_of(obj: Any, at_home: str) -> int:
     number = int(at_home) if type(obj) is Placeholder else IDENTITIES.loaded(obj)
     IDENTITIES.renewed.add(number)
     return number
+
+
+@by_class.cached
+def _plain_library(cls: Any) -> str | None:
+    """The library of a class whose instances travel as their attributes. A hook may renew the numbers in its own way."""
+    is_plain = (library := library_of(cls)) and not issubclass(cls, type) and known(cls).reduce is None and pickle_hooks.of(cls) is None
+    return library if is_plain and layouts.is_all_python(cls) else None
+
+
+def _library_with_table(value: Any) -> str | None:
+    work: list[tuple[Any, str | None]] = [(value, None)]
+    for it, library in itertools.islice(work, _NEAREST):
+        cls: Any = type(it)
+        if library is not None and is_a(it, dict) and _is_by_id(it):
+            return library
+        if len(work) < _NEAREST and (cls in _HOLDERS or cls.__module__ == "__main__" or (library := _plain_library(cls))):
+            work += [(part, library) for part in _first_parts(it) if type(part) not in ATOMS and not is_a(part, type)]
+    return None
+
+
+def _first_parts(it: Any) -> Iterable[Any]:
+    base: Any = next((base for base in (dict, list, tuple, set, collections.deque) if is_a(it, base)), None)
+    if base is None or base.__len__(it) <= _EDGE:
+        return referents(it)
+    return list(itertools.islice(dict.values(it) if base is dict else base.__iter__(it), _EDGE))
+
+
+def _is_by_id(table: Any) -> bool:
+    key, value = next(iter(dict.items(table)), (None, None))
+    if type(key) is not int or key not in ADDRESSES:
+        return False
+    return any(key == id(weakref.ref.__call__(it) if is_a(it, weakref.ref) else it) for it in pickle_hooks.contents(value, 1))
 
 
 def _uses_id(code: CodeType) -> bool:
@@ -144,11 +197,13 @@ def _parts(it: Any) -> Iterable[Any]:
     """Code of libraries would lead to all objects of the process, and the shell to those of nbos, which may have reused the address."""
     if it is Context.shell:
         return ()
+    if is_a(it, weakref.ref):
+        return (weakref.ref.__call__(it),)
     return own_parts(it) if is_a(it, type, FunctionType, ModuleType) else referents(it)
 
 
 def _numbers(value: Any, *, is_sample: bool) -> set[int]:
-    """The integers in the notebook's own data that can be addresses."""
+    """The integers in the notebook's own data, and in that of followed libraries, that can be addresses."""
     found, work, seen = set[int](), [value], {id(Context.namespace)}
     for it in itertools.islice(work, _SAMPLE if is_sample else None):
         if type(it) is int:
@@ -156,6 +211,7 @@ def _numbers(value: Any, *, is_sample: bool) -> set[int]:
                 found.add(it)
         elif type(it) not in ATOMS and id(it) not in seen and (it is value or not is_a(it, type)):
             seen.add(id(it))
-            parts = it if type(it) in (list, tuple) else own_parts(it)
+            is_followed = _FOLLOWED and _plain_library(type(it)) in _FOLLOWED
+            parts = it if type(it) in (list, tuple) else referents(it) if is_followed else own_parts(it)
             work += (*parts[:_EDGE], *parts[-_EDGE:]) if is_sample and len(parts) > 2 * _EDGE else parts
     return found

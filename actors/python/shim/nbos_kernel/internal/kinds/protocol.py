@@ -47,12 +47,12 @@ def reduce_value(obj: Any) -> Any:
 
 
 def hides_its_hooks(obj: Any) -> bool:
-    """Whether a plain object's ``__getattribute__`` denies even the hook of `object`, as in an archive of numpy."""
+    """Whether a plain object's ``__getattribute__`` denies the hook of `object`, as in an archive of numpy, or gives another object's."""
     cls: Any = type(obj)
     if not answers_for_its_class(cls) or not _is_readable(cls) or instances.slots_of(obj):
         return False
     with contextlib.suppress(Exception):
-        return not callable(obj.__reduce_ex__)
+        return obj.__reduce_ex__.__self__ is not obj
     return True
 
 
