@@ -197,3 +197,9 @@ score, loss = Score(), Loss()
 def test_the_source_of_a_class_from_a_file_of_the_notebook_is_found_after_a_move():
     made = "open('shapes.py', 'w').write('size = 1\\nclass Square:\\n    sides = 4\\n'); import inspect, shapes"
     check_beside_plain([made, CRASH, "inspect.getsource(shapes.Square)"])
+
+
+def test_all_members_of_an_abstract_class_can_be_kept():
+    making = "import abc, inspect, numbers\nclass Own(abc.ABC): pass\nx = [dict(inspect.getmembers(it)) for it in (Own, numbers.Real)]"
+    show = "[it['_abc_impl'] is cls._abc_impl for it, cls in zip(x, (Own, numbers.Real))]"
+    check_beside_plain([making, CRASH, show, MOVE, show])

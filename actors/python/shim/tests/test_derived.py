@@ -75,3 +75,26 @@ class Lazy:
     def __getattribute__(self, name): return getattr(object.__getattribute__(self, "make")(), name)
 """
     check_beside_plain([with_library(tmp_path, proxy), "x = [lib.Lazy('a+')]", CRASH, "type(x[0]), x[0].findall('baa')"])
+
+
+@pytest.mark.heavy
+def test_what_a_library_derives_from_torch(tmp_path):
+    derived = """
+import torch
+class Marked(torch.Tensor):
+    __slots__ = ("marks",)
+class Weight(torch.nn.Parameter):
+    __slots__ = ("marks",)
+class Shift(torch.distributions.ExpTransform): pass
+class Hooked(torch.Tensor):
+    def __reduce_ex__(self, protocol): return hooked, (self.tolist(),)
+def hooked(values): return torch.tensor(values).as_subclass(Hooked).requires_grad_()
+class Counting(torch.optim.Adam):
+    def step(self): self.state[self.param_groups[0]["params"][0]]["step"] = 1
+"""
+    making = "import torch; m = []; x = torch.ones(2).as_subclass(lib.Marked).requires_grad_(), lib.Weight(torch.ones(2))"
+    learning = "for it in x: it.marks = m; (it * 3).sum().backward()"
+    others = "h = lib.hooked([1.]); h.sum().backward(); o = lib.Counting(x[1:]); o.step()"
+    inverses = "shift = [t := lib.Shift(), t.inv, torch.distributions.AffineTransform(1, 2).inv]"
+    show = "[(type(it), it.marks is m, it.grad.tolist()) for it in x], h.grad.tolist(), o.state[x[1]], [it(torch.ones(1)) for it in shift]"
+    check_beside_plain([with_library(tmp_path, derived), making, learning, others, inverses, CRASH, show, MOVE, show])

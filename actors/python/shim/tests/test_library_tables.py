@@ -168,3 +168,30 @@ def test_an_edit_of_a_table_that_fills_itself_pins_its_library(tmp_path, start):
     with moving() as session:
         session.run(with_library(tmp_path, LAZY), start, "lib.mood['new'] = 2")
         assert session.pinned() == ["lib.*"]
+
+
+RECORDS = """
+class Rule:
+    limit = 3
+ANY = Rule()
+class Store:
+    def __init__(self): self._values, self._names, self._rules = {}, {}, {}
+    def setdefault(self, name, value, rule):
+        if name not in self._values:
+            self._rules[name] = rule
+            self[name] = Weight()
+            self[name] = value
+        return self._values[name], self._rules[name].limit
+    def __setitem__(self, name, value):
+        self._rules.setdefault(name, None)
+        self._values[name] = value
+        self._names[value] = name
+_store = Store()
+class Weight: pass
+class Guide:
+    def step(self): return _store.setdefault(type(self).__name__ + ".loc", vars(self).setdefault("weight", Weight()), ANY)[1]
+"""
+
+
+def test_the_entries_of_one_key_in_neighbouring_tables_travel_together(tmp_path):
+    check_beside_plain([with_library(tmp_path, RECORDS), "guide = lib.Guide(); guide.step()", CRASH, "guide.step()", MOVE, "guide.step()"])

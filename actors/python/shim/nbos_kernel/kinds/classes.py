@@ -14,6 +14,7 @@ import ctypes
 import enum
 import gc
 import types
+import weakref
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
@@ -23,9 +24,9 @@ from nbos_kernel.internal.kinds.class_data import METHODS
 from nbos_kernel.internal.objects import folding, siblings
 from nbos_kernel.kinds import generated
 from nbos_kernel.objects import rebuild
-from nbos_kernel.objects.classify import ATOMS, covers_attributes, defines, is_notebook_class, own_dict_member
+from nbos_kernel.objects.classify import ATOMS, covers_attributes, defines, is_a, is_notebook_class, own_dict_member
 from nbos_kernel.objects.codes import SOURCES
-from nbos_kernel.objects.kind import Kind, Sharing, full_name
+from nbos_kernel.objects.kind import Found, Kind, Sharing, full_name
 from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.stored import stored
 
@@ -285,6 +286,40 @@ class Class(Kind):
             walker.calls(vars(cls).get("__module__"), type.__getattribute__(cls, "__name__"))
             if not any("__hash__" in vars(it) for it in type(cls).__mro__[:-1]):  # a metaclass may refuse it
                 walker.found.named_classes.add(cls)
+
+
+class _Registry(Kind):
+    """``inspect.getmembers`` gives this table of an abstract class with the other members."""
+
+    types = ("_abc._abc_data",)
+
+    def sharing(self, cls: type) -> Sharing:
+        return Sharing.PARTS
+
+    def children(self, table: Any) -> Iterable[Any]:
+        return (_owner_of(table),)
+
+    def reduce(self, pickler: StatePickler, table: Any) -> Any:
+        owner = _owner_of(table)
+        return pickler.pin(table, "its class has ended") if owner is None else (getattr, (owner, "_abc_impl"))
+
+    def digest(self, table: Any) -> Found:
+        return "table of an abstract class", []
+
+
+# By the identities of their tables.
+_ABSTRACT: weakref.WeakValueDictionary[int, type] = weakref.WeakValueDictionary()
+
+
+def _owner_of(table: Any) -> type | None:
+    if id(table) not in _ABSTRACT:
+        work, met = [object], set[int]()
+        for base in work:
+            new = [it for it in type.__subclasses__(base) if id(it) not in met]
+            met.update(map(id, new))
+            work += new
+        _ABSTRACT.update((id(vars(it)["_abc_impl"]), it) for it in work if is_a(it, abc.ABCMeta) and "_abc_impl" in vars(it))
+    return _ABSTRACT.get(id(table))
 
 
 # Slots, and what C code computes: the class of the other process has its own.

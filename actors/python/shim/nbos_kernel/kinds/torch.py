@@ -17,11 +17,11 @@ import numpy
 import torch
 
 from nbos_kernel.compat.torch import without_overrides
-from nbos_kernel.internal.kinds import torch_structs
+from nbos_kernel.internal.kinds import additions, torch_structs
 from nbos_kernel.internal.kinds.attributes import Attributes
 from nbos_kernel.internal.kinds.twins import TWINS, on_host
 from nbos_kernel.kinds import numpy_memory as arrays
-from nbos_kernel.kinds import torch_compile, torch_small  # noqa: F401 - the first defines kinds
+from nbos_kernel.kinds import pickle_hooks, torch_compile, torch_small  # noqa: F401 - the second defines kinds
 from nbos_kernel.kinds import torch_history as history
 from nbos_kernel.kinds import torch_memory as tensors
 from nbos_kernel.kinds.tensor_device import HOMES, is_wrapper
@@ -74,10 +74,11 @@ class Tensor(Kind):
         if tensor.is_cuda and _is_dense(tensor) and not is_wrapper(tensor):
             return pickler.ordinary(on_host(tensor, real_class(type(tensor))))
         reduced = pickler.ordinary(tensor)
-        learns = tensor.layout is not torch.strided and tensor.is_cpu and tensor.requires_grad and tensor.is_leaf
+        learns = tensor.is_cpu and tensor.requires_grad and tensor.is_leaf and not is_wrapper(tensor)
         if learns and len(reduced) == 2 and reduced[0] is not rebuild.pinned:
-            # torch's own hook leaves out both for a sparse tensor.
-            return *reduced, {"requires_grad": True, "grad": tensor.grad}, None, None, tensors.set_attributes
+            # torch's own hook leaves out the gradient, and for a sparse tensor also that it needs one.
+            needs = {} if tensor.layout is torch.strided else {"requires_grad": True}
+            return *reduced, needs | {"grad": tensor.grad}, None, None, tensors.set_attributes
         return _on_a_gpu(reduced, tensor.device) if tensor.device.type == "cuda" else reduced
 
     def state(self, tensor: Any, digest: Callable[[Any], bytes]) -> Any:
@@ -323,6 +324,16 @@ class Handle(Kind):
 # Optimizers and scalers of gradients: their pickle protocol forgets hooks, caches and what was added to them.
 
 
+class _Transform(Kind):
+    types = ("torch.distributions.transforms.Transform",)
+
+    def reduce(self, pickler: StatePickler, transform: Any) -> Any:
+        """Its hook drops the inverse as a cache, but an inverse has nothing else."""
+        reduced, inverse = pickler.whole(transform), vars(transform).get("_inv")
+        is_left_out = inverse is not None and type(reduced) is tuple and reduced[0] is not rebuild.pinned
+        return additions.with_these(reduced, {"_inv": inverse}) if is_left_out else reduced
+
+
 class Optimizer(Kind):
     types = ("torch.optim.optimizer.Optimizer", "torch.optim.Optimizer")
 
@@ -443,7 +454,10 @@ def _is_ours(tensor: Any) -> bool:
     if cls.__torch_dispatch__ is not torch.Tensor.__torch_dispatch__:
         return False
     # Torch's protocol makes a plain parameter of a library's class of parameters, such as those for quantized weights.
-    return is_notebook_class(cls) or cls.__reduce_ex__ is torch.nn.Parameter.__reduce_ex__
+    if is_notebook_class(cls) or cls.__reduce_ex__ is torch.nn.Parameter.__reduce_ex__:
+        return True
+    # That of a tensor makes a computed one of a leaf.
+    return additions.of_base(cls) is not None and pickle_hooks.of(cls) is None and cls.__setstate__ is torch.Tensor.__setstate__
 
 
 def _on_a_gpu(reduced: Any, device: Any) -> Any:

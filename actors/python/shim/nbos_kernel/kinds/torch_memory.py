@@ -268,11 +268,12 @@ def compile_again(module: Any, context: Any) -> Any:
 @stored("optimizers.set_optimizer")
 def set_optimizer(it: Any, state: tuple[dict[str, Any], dict[str, Any], bool]) -> None:
     own, more, followed = state
-    tables = [(table, dict(table)) for table in (own.get("defaults"), *own.get("param_groups", ())) if type(table) is dict]
+    of_weights = list(own["state"].values()) if isinstance(own.get("state"), dict) else []
+    tables = [(table, dict(table)) for table in (own.get("defaults"), *own.get("param_groups", ()), *of_weights) if type(table) is dict]
     it.__dict__.update(more)  # the properties of a wrapper need its inner optimizer
     it.__setstate__(own)
-    for table, content in tables:  # torch adds what optimizers of older versions lack
-        if table.keys() != content.keys():
+    for table, content in tables:  # torch adds what optimizers of older versions lack, and makes tensors of counts
+        if table.keys() != content.keys() or any(table[key] is not it for key, it in content.items()):
             table.clear()
             table.update(content)
     it.__dict__.update(more)

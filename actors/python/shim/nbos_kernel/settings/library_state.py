@@ -342,12 +342,13 @@ class LibraryState(Setting):
         half = {id(it.holder) for it in left}
         # A module has filled something that stays here, so another process must not hear that this work is done.
         unfilled = verdicts.fillings(it for it in changes if it.place not in taken)
+        whole = {it.place for it in (*meant, *verdicts.beside_meant(judged.values()))}
         for place, (change, verdict) in judged.items():
             if verdict is Verdict.OWN or verdict <= Verdict.LIKELY and change.now is True and id(change.holder) in half:
                 continue
             if place in taken and verdicts.marks_as_done(change, verdict, unfilled, self._observer.evidence):
                 continue
-            if place in taken and has_key[place] and (verdict is Verdict.MEANT or root_of(change) not in spoiled):
+            if place in taken and has_key[place] and (place in whole or root_of(change) not in spoiled):
                 self._census.leave(place)
                 self._add(library, change, verdict)
             elif change.how not in (ITEM, CONTENT):

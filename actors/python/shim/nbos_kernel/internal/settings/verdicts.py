@@ -302,6 +302,14 @@ def in_stores(changes: list[Change]) -> set[Any]:
     return {place for it in entries if (other := named.get((id(it.now), id(it.key)))) for place in (it.place, other)}
 
 
+def beside_meant(judged: Iterable[tuple[Change, Verdict]]) -> list[Change]:
+    """The further entries with the key of a meant one, in the tables next to it. Together they are one record."""
+    entries = [it for it in judged if it[0].how == ITEM and holders.is_key(it[0].key)]
+    records = {(it.path[0], it.path[1][:-1], it.key) for it, verdict in entries if verdict is Verdict.MEANT}
+    others = (it for it, verdict in entries if Verdict.OWN < verdict < Verdict.MEANT)
+    return [it for it in others if (it.path[0], it.path[1][:-1], it.key) in records]
+
+
 def fillings(changes: Iterable[Change]) -> list[Change]:
     """One new entry of each table, and the attributes that have got an object."""
     found = {}
