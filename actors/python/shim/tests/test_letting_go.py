@@ -1,7 +1,7 @@
 """An object ends in the statement that lets it go, as in a plain kernel."""
 
 import pytest
-from beside import CRASH, check_beside_plain
+from beside import CRASH, MOVE, check_beside_plain
 from moving import moving
 
 SETUP = """
@@ -91,3 +91,10 @@ def test_a_replaced_class_ends_at_a_collection_in_a_later_cell(session, definiti
     session.move()
     assert session.run("gc.collect(); print(Base.__subclasses__() == [A])") == "True"
     assert session.run("del A, made", "gc.collect(); print(Base.__subclasses__())") == "[]"
+
+
+@pytest.mark.heavy
+def test_the_handle_of_a_hook_outlives_its_module():
+    making = "import torch; models = [torch.nn.ReLU(), torch.nn.ReLU()]; handles = [it.register_forward_hook(print) for it in models]"
+    removing = "for it in handles: it.remove()\nmodels[0](torch.ones(1))"
+    check_beside_plain([making, MOVE, "del models[0]; handles[0].id", MOVE, CRASH, removing])

@@ -10,6 +10,7 @@ import bisect
 import ctypes
 import pickle
 import sys
+from collections import OrderedDict
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
@@ -315,9 +316,17 @@ class Hook(Kind):
 class Handle(Kind):
     types = ("torch.utils.hooks.RemovableHandle",)
 
+    def reduce(self, pickler: StatePickler, handle: Any) -> Any:
+        """Its own hook cannot load a handle whose module has ended."""
+        match reduced := pickler.whole(handle):
+            case make, arguments, (table, number, tuple(others)), *rest if None in others:
+                return make, arguments, (table, number, tuple(OrderedDict() if it is None else it for it in others)), *rest
+        return reduced
+
     def digest(self, handle: Any) -> Found:
-        """Where the table that the hook was in has none any more, the table need not be there."""
-        own = attributes(handle, frozenset({"hooks_dict_ref"}))
+        """A table without hooks need not be there."""
+        own = attributes(handle, frozenset({"hooks_dict_ref", "extra_dict_ref"}))
+        own += [(f".extra_dict_ref[{at}]()", it() or None) for at, it in enumerate(getattr(handle, "extra_dict_ref", None) or ())]
         return "handle of a hook", [(".hooks_dict_ref()", handle.hooks_dict_ref() or None), *own]
 
 
