@@ -99,7 +99,7 @@ class Apply:
         }
         try:
             with collector.held(), contextlib.nullcontext() if may_ask else VISIBLE.refusing():
-                with checkout.noticed(self._session.shell, header, bodies) as frame:
+                with checkout.noticed(self._session.shell, header, bodies) as frame, self._session.late_variables.loading():
                     return [*self._run(*frame), *self._not_restored]
         finally:
             self._may_ask = True

@@ -27,6 +27,7 @@ from nbos_kernel.internal.packages.own import OwnPython
 from nbos_kernel.internal.settings.callbacks import Callbacks
 from nbos_kernel.internal.settings.descriptors import BareDescriptors
 from nbos_kernel.internal.settings.keras_seed import KerasSeed
+from nbos_kernel.internal.settings.late_variables import LateVariables
 from nbos_kernel.internal.settings.odd_names import OddNames
 from nbos_kernel.internal.settings.referred import REFERRED
 from nbos_kernel.kinds.cython_cells import CythonCells
@@ -73,7 +74,8 @@ class Session:
         self.history = History(shell)
         self.imports = Imports()
         self.callbacks, self.descriptors = Callbacks(), BareDescriptors(self.namespace)
-        self.ambient: list[Setting] = [*providers(shell), CythonCells(), JaxConfig(), Torch(), CudaRandom(CUDA)]
+        self.late_variables = LateVariables()
+        self.ambient: list[Setting] = [self.late_variables, *providers(shell), CythonCells(), JaxConfig(), Torch(), CudaRandom(CUDA)]
         self.ambient += [self.callbacks, self.descriptors]
         patches = Patches(self.namespace)
         self.libraries = LibraryState(shell, self.why_it_stays, lambda: self.groups.owner, self._with_pins, lambda: self.chunks.check())

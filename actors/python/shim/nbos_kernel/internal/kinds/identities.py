@@ -211,7 +211,8 @@ def _numbers(value: Any, *, is_sample: bool) -> set[int]:
                 found.add(it)
         elif type(it) not in ATOMS and id(it) not in seen and (it is value or not is_a(it, type)):
             seen.add(id(it))
-            is_followed = _FOLLOWED and _plain_library(type(it)) in _FOLLOWED
+            cls: Any = type(it)
+            is_followed = bool(_FOLLOWED) and _plain_library(cls) in _FOLLOWED
             parts = it if type(it) in (list, tuple) else referents(it) if is_followed else own_parts(it)
             work += (*parts[:_EDGE], *parts[-_EDGE:]) if is_sample and len(parts) > 2 * _EDGE else parts
     return found

@@ -1,0 +1,104 @@
+"""Environment variables that the notebook has set after an import, such as ``HF_HOME`` or ``KERAS_BACKEND``.
+
+The modules that were there have not read them. So another process hides these variables while it repeats those imports.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any
+
+from nbos_kernel.compat import stdlib
+from nbos_kernel.settings.setting import Setting
+from nbos_kernel.settings.visible import NAME
+
+
+class LateVariables(Setting):
+    key = "@environ.late"
+
+    def __init__(self) -> None:
+        # The names are in the order of their first changes. No value is kept, because it may be a secret that the notebook deletes.
+        self._variables: list[bytes] = []
+        # By module, the number of those that had changed before its import. Modules since the last change have no entry.
+        self._counts: dict[str, int] = {}
+        # The imports that run, each with its count and the values that it has hidden.
+        self._imports: dict[str, tuple[int, dict[bytes, bytes | None]]] = {}
+        self._is_loading = False
+        self.moved()
+        stdlib.around_imports(self._before_import, self._after_import, self._runs_again)
+
+    def moved(self) -> None:
+        self._of_host, self._at_start = _environment(), set(sys.modules)
+        self._seen = self._of_host
+        # Only the first change of a variable counts, because the value before that is the host's.
+        self._changed = {NAME.encode()}
+
+    def read(self) -> Any:
+        """The two tables are replaced when they change, so a comparison with the last answer takes no time."""
+        self._imports.clear()  # an interrupt may have come between the two calls around an import
+        self._note()
+        return (self._variables, self._counts) if self._variables else None
+
+    def write(self, value: Any) -> None:
+        self._variables, self._counts = value
+
+    @contextmanager
+    def loading(self) -> Iterator[None]:
+        self._is_loading = True
+        try:
+            yield
+        finally:
+            self._is_loading = False
+            self._first_changes()
+
+    def _before_import(self, module: str) -> None:
+        if not self._is_loading:
+            self._runs_again(module)
+        # The variables from this number on are hidden already.
+        outer = min((count for count, _ in list(self._imports.values())), default=len(self._variables))
+        count = self._counts.get(module, outer)
+        hidden = {it: os.environb.get(it) for it in self._variables[count:outer]}
+        self._imports[module] = count, hidden
+        _set({it: self._of_host.get(it) for it in hidden})
+
+    def _after_import(self, module: str) -> None:
+        _set(self._imports.pop(module, (0, {}))[1])
+        if not (self._imports or self._is_loading):
+            self._first_changes()  # a library that sets a variable does so again in the other process
+
+    def _runs_again(self, module: str) -> None:
+        if not self._imports:
+            self._note()
+        if module in self._counts:
+            self._counts = {name: count for name, count in self._counts.items() if name != module}
+
+    def _note(self) -> None:
+        if not self._is_loading and (variables := self._first_changes()):
+            new = (it for it in list(sys.modules) if type(it) is str and it not in self._at_start and it not in self._counts)
+            counts = self._counts | {it: len(self._variables) for it in new if it.partition(".")[0] not in sys.stdlib_module_names}
+            if counts:
+                self._variables, self._counts = self._variables + variables, counts
+
+    def _first_changes(self) -> list[bytes]:
+        if getattr(os.environb, "_data", None) == self._seen:
+            return []
+        self._seen = _environment()
+        new = {name for name, _ in self._seen.items() ^ self._of_host.items()} - self._changed
+        self._changed |= new
+        return sorted(new)
+
+
+def _environment() -> dict[bytes, bytes]:
+    """A copy in one step, because a thread may set a variable."""
+    return dict(getattr(os.environb, "_data", ()))
+
+
+def _set(values: Mapping[bytes, bytes | None]) -> None:
+    for name, text in values.items():
+        if text is None:
+            os.environb.pop(name, None)
+        else:
+            os.environb[name] = text
