@@ -93,7 +93,7 @@ def test_an_import_in_another_process_knows_that_it_is_in_a_notebook(tmp_path: P
 @pytest.mark.parametrize("between", ["; ", CRASH, pytest.param(MOVE, marks=pytest.mark.heavy)], ids=["one cell", "crash", "move"])
 def test_a_module_has_not_read_the_variables_that_were_set_after_its_import(tmp_path, between):
     reading = "import os\nseen = [os.environ.get(it) for it in ('EARLY', 'LATE', 'OF_HOST')]"
-    importing = "import os; os.environ['EARLY'] = '1'; " + with_library(tmp_path, reading)
+    importing = "import os, numpy.linalg; os.environ['EARLY'] = '1'; " + with_library(tmp_path, reading)
     (tmp_path / "site-packages" / "later.py").write_text(reading)
     setting = "os.environ['LATE'] = '2'; del os.environ['OF_HOST']; import later"
     steps = [importing + between + setting] if isinstance(between, str) else [importing, between, setting]

@@ -228,6 +228,8 @@ def _made_from(generator: Any) -> tuple[Any, tuple[Any, ...]]:
     frame = _frame(generator)
     code = frame.f_code
     function = next((it for it in gc.get_referents(generator) if type(it) is types.FunctionType and it.__code__ is code), None)
+    if function is None and frame.f_globals is Context.namespace and not code.co_freevars:
+        function = types.FunctionType(code, frame.f_globals)  # Python 3.10 keeps only the code
     if function is None:
         return None, ()
     values = dict(frame.f_locals)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import sys
+import threading
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
@@ -24,8 +25,8 @@ class LateVariables(Setting):
         self._variables: list[bytes] = []
         # By module, the number of those that had changed before its import. Modules since the last change have no entry.
         self._counts: dict[str, int] = {}
-        # The imports that run, each with its count and the values that it has hidden.
-        self._imports: dict[str, tuple[int, dict[bytes, bytes | None]]] = {}
+        # The imports that run in the main thread, each with its count and the values that it has hidden.
+        self._imports: list[tuple[int, dict[bytes, bytes | None]]] = []
         self._is_loading = False
         self.moved()
         stdlib.around_imports(self._before_import, self._after_import, self._runs_again)
@@ -38,7 +39,7 @@ class LateVariables(Setting):
 
     def read(self) -> Any:
         """The two tables are replaced when they change, so a comparison with the last answer takes no time."""
-        self._imports.clear()  # an interrupt may have come between the two calls around an import
+        self._end_imports()
         self._note()
         return (self._variables, self._counts) if self._variables else None
 
@@ -52,22 +53,32 @@ class LateVariables(Setting):
             yield
         finally:
             self._is_loading = False
+            self._end_imports()
             self._first_changes()
 
     def _before_import(self, module: str) -> None:
+        if threading.get_ident() != threading.main_thread().ident:
+            return
         if not self._is_loading:
             self._runs_again(module)
         # The variables from this number on are hidden already.
-        outer = min((count for count, _ in list(self._imports.values())), default=len(self._variables))
-        count = self._counts.get(module, outer)
+        outer = self._imports[-1][0] if self._imports else len(self._variables)
+        count = min(outer, self._counts.get(module, outer))
         hidden = {it: os.environb.get(it) for it in self._variables[count:outer]}
-        self._imports[module] = count, hidden
+        self._imports.append((count, hidden))
         _set({it: self._of_host.get(it) for it in hidden})
 
     def _after_import(self, module: str) -> None:
-        _set(self._imports.pop(module, (0, {}))[1])
+        if threading.get_ident() != threading.main_thread().ident or not self._imports:
+            return
+        _set(self._imports.pop()[1])
         if not (self._imports or self._is_loading):
             self._first_changes()  # a library that sets a variable does so again in the other process
+
+    def _end_imports(self) -> None:
+        """An interrupt may have come between the two calls around an import."""
+        while self._imports:
+            _set(self._imports.pop()[1])
 
     def _runs_again(self, module: str) -> None:
         if not self._imports:
