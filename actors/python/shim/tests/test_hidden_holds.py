@@ -1,6 +1,7 @@
 """A pinned object that holds a variable in compiled code must not go on with an outdated copy of it."""
 
 import pytest
+from beside import CRASH, MOVE, check_beside_plain, with_library
 from moving import moving
 from test_reading import needs_torch
 
@@ -41,3 +42,20 @@ def test_only_the_graph_of_an_exported_program_stays():
         session.run(TRAINING)
         session.move()
         assert session.run("held.module()(one).equal(x(one))") == "True"
+
+
+MINIMIZER = """
+import _random, ctypes
+class Minimizer(_random.Random):
+    def __init__(self, cost): ctypes.pythonapi.Py_IncRef(ctypes.py_object(cost)); self._at = id(cost)
+    def cost(self): return ctypes.cast(self._at, ctypes.py_object).value
+    def __reduce__(self): return minimizer, ([self.cost(), "options"],)
+def minimizer(parts): made = Minimizer.__new__(Minimizer); made.__init__(parts[0]); return made
+"""
+
+
+@pytest.mark.parametrize("cost", ["[1]", "Cost()"])
+def test_a_variable_that_only_the_hook_of_a_compiled_object_shows_stays_shared(tmp_path, cost):
+    making = f"class Cost(list): pass\ncost = {cost}"
+    asking = "cost.append(2); x.cost(), x.cost() is cost"
+    check_beside_plain([with_library(tmp_path, MINIMIZER), making, "x = lib.minimizer([cost])", CRASH, asking, MOVE, asking])

@@ -103,6 +103,13 @@ class Ordered:
     def __contains__(self, it): return id(it) in self.items
 class Ticket:
     def __init__(self, it): self.number = id(it)
+class Unknown:
+    def __init__(self): self.number = id(self)
+    def __hash__(self): return self.number
+class Problem:
+    def __init__(self, *unknowns): self.table, self.terms = {it.number: it for it in unknowns}, dict.fromkeys(unknowns, 1)
+    def __getstate__(self): return list(self.table.values()), self.terms
+    def __setstate__(self, state): self.table, self.terms = {it.number: it for it in state[0]}, state[1]
 class Signal:
     def __init__(self): self.senders, self.receivers = {}, collections.defaultdict(list, {0: []})
     def connect(self, receiver, sender): self.senders[id(sender)] = weakref.ref(sender); self.receivers[id(sender)].append(receiver)
@@ -112,6 +119,7 @@ OF_LIBRARY = {
     "table": ("a, b = [], []; x = lib.Ordered(a)", "a in x, b in x"),
     "number beside it": ("a = [1]; x = lib.Ordered(a); ticket = lib.Ticket(a)", "x.items[ticket.number]"),
     "weak table": ("class Own: pass\na = Own(); x = {'on': [lib.Signal()]}; x['on'][0].connect(lambda: 1, a)", "x['on'][0].send(a)"),
+    "stored numbers": ("a = lib.Unknown(); x = lib.Problem(a, lib.Unknown())", "x.table[id(a)] is a, x.terms[a]"),
     "many": ("rows = [[it] for it in range(3000)]; x = lib.Ordered(*rows[::2])", "rows.append([]); sum(it in x for it in rows)"),
 }
 

@@ -16,13 +16,13 @@ from typing import Any, TypeVar
 
 from nbos_kernel.internal.graph.facts import Facts as Facts
 from nbos_kernel.internal.graph.facts import OwnRef
-from nbos_kernel.internal.kinds import class_data, crowds, handles, parts, private_globals, queues
+from nbos_kernel.internal.kinds import class_data, concealed, crowds, handles, parts, private_globals, queues
 from nbos_kernel.internal.kinds.identities import IDENTITIES
 from nbos_kernel.internal.objects import folding, scanner, siblings
 from nbos_kernel.internal.objects.heap import Found, Scan, is_base
 from nbos_kernel.internal.objects.layouts import Sort, described, likely_sort
 from nbos_kernel.internal.objects.loading import items_of_queue
-from nbos_kernel.objects.classify import ATOMS, SHARED_BYTES, is_notebook_class, nans, referents, speaks_at_its_end
+from nbos_kernel.objects.classify import ATOMS, SHARED_BYTES, is_notebook_class, nans, speaks_at_its_end
 from nbos_kernel.objects.kind import Known, Sharing, known
 from nbos_kernel.objects.segments import TABLES, AsLoaded, Cutter
 from nbos_kernel.objects.singletons import Singletons
@@ -378,7 +378,7 @@ class Walker:
                 elif folding.folds(cls):  # its dictionary comes and goes, so it must not be a token
                     self._values([it for it in gc.get_referents(scanner.fold(obj)) if it is not cls])
                 elif not queues.walk(self, obj):
-                    stack += [it for it in referents(obj) if type(it) not in ATOMS and it is not cls]
+                    stack += concealed.all_below(obj)
         self._find_crowds(walked)
         return steps
 

@@ -21,7 +21,7 @@ from typing import Any
 from nbos_kernel.internal.kinds.parts import ADDRESSES
 from nbos_kernel.internal.objects import by_class, layouts
 from nbos_kernel.internal.objects.orders import own_parts
-from nbos_kernel.kinds import pickle_hooks
+from nbos_kernel.kinds import instances, pickle_hooks
 from nbos_kernel.objects.classify import ATOMS, is_a, referents
 from nbos_kernel.objects.kind import known
 from nbos_kernel.objects.libraries import library_of
@@ -127,19 +127,21 @@ def identity_of(obj: Any, at_home: str) -> int:
 
 @by_class.cached
 def _plain_library(cls: Any) -> str | None:
-    """The library of a class whose instances travel as their attributes. A hook may renew the numbers in its own way."""
-    is_plain = (library := library_of(cls)) and not issubclass(cls, type) and known(cls).reduce is None and pickle_hooks.of(cls) is None
+    """The library of a class whose instances are only attributes and items."""
+    is_plain = (library := library_of(cls)) and not issubclass(cls, type) and known(cls).reduce is None
     return library if is_plain and layouts.is_all_python(cls) else None
 
 
 def _library_with_table(value: Any) -> str | None:
-    work: list[tuple[Any, str | None]] = [(value, None)]
-    for it, library in itertools.islice(work, _NEAREST):
+    # Each object stands with the class of the nearest object of a library above it.
+    work: list[tuple[Any, Any]] = [(value, None)]
+    for it, owner in itertools.islice(work, _NEAREST):
         cls: Any = type(it)
-        if library is not None and is_a(it, dict) and _is_by_id(it):
-            return library
-        if len(work) < _NEAREST and (cls in _HOLDERS or cls.__module__ == "__main__" or (library := _plain_library(cls))):
-            work += [(part, library) for part in _first_parts(it) if type(part) not in ATOMS and not is_a(part, type)]
+        if owner is not None and is_a(it, dict) and _is_by_id(it, has_hooks=pickle_hooks.of(owner) is not None):
+            return library_of(owner)
+        if len(work) < _NEAREST and (cls in _HOLDERS or cls.__module__ == "__main__" or _plain_library(cls)):
+            owner = cls if _plain_library(cls) else owner
+            work += [(part, owner) for part in _first_parts(it) if type(part) not in ATOMS and not is_a(part, type)]
     return None
 
 
@@ -150,10 +152,13 @@ def _first_parts(it: Any) -> Iterable[Any]:
     return list(itertools.islice(dict.values(it) if base is dict else base.__iter__(it), _EDGE))
 
 
-def _is_by_id(table: Any) -> bool:
+def _is_by_id(table: Any, *, has_hooks: bool) -> bool:
+    """A hook can make such a table again, unless it takes the numbers from attributes of the values."""
     key, value = next(iter(dict.items(table)), (None, None))
     if type(key) is not int or key not in ADDRESSES:
         return False
+    if has_hooks:
+        return key == id(value) and any(type(it) is int and it == key for it in instances.all_attributes(value).values())
     return any(key == id(weakref.ref.__call__(it) if is_a(it, weakref.ref) else it) for it in pickle_hooks.contents(value, 1))
 
 
