@@ -205,6 +205,35 @@ def test_a_table_that_mirrors_compiled_code_does_not_travel_alone(session: Movin
     assert session.pinned() == [f"{name}.*"] and places(session) == []
 
 
+SINGLETON = """
+#include <Python.h>
+static PyObject *value;
+static PyObject *make(PyObject *m, PyObject *cls) { return PyObject_CallNoArgs(cls); }
+static PyObject *get(PyObject *m, PyObject *self) { return Py_NewRef(value ? value : Py_None); }
+static PyObject *put(PyObject *m, PyObject *both) { value = Py_NewRef(PyTuple_GetItem(both, 1)); Py_RETURN_NONE; }
+static PyMethodDef all[] = {{"make", make, METH_O}, {"get", get, METH_O}, {"put", put, METH_VARARGS}, {NULL}};
+static struct PyModuleDef module = {PyModuleDef_HEAD_INIT, "NAME", NULL, -1, all};
+PyMODINIT_FUNC PyInit_NAME(void) { return PyModule_Create(&module); }
+"""
+WRAPPER = """
+class Day: pass
+class Settings:
+    @staticmethod
+    def instance(cls=[]): return core.make(cls[0])
+    day = property(core.get, core.put)
+Settings.instance.__defaults__[0].append(Settings)
+"""
+
+
+def test_a_property_of_a_compiled_singleton_travels_or_pins_its_library(session: Moving, site: Site) -> None:
+    name = site.python(f"import {site.native(SINGLETON)} as core\n{WRAPPER}")
+    session.run(f"import {name} as lib", "lib.Settings.instance().day = 3")
+    session.crash()
+    assert session.run("lib.Settings.instance().day") == "3" and session.pinned() == []
+    session.run("lib.Settings.instance().day = lib.Day()")
+    assert session.pinned() == [f"{name}.*"]
+
+
 def test_the_tables_of_known_libraries_keep_their_own_rules(session: Moving, site: Site) -> None:
     session.run(f"import numpy, {site.python('from sys import path')} as lib", "lib.path.append('more')")
     session.run("numpy.polynomial.set_default_printstyle('ascii'); numpy.ma.masked_print_option.set_display('?')")

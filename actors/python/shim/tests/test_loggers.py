@@ -54,3 +54,15 @@ file = one.stream; other.setStream(text).close()
 log = logging.getLogger('mine'); log.addHandler(one); log.addHandler(other)"""
     using = "log.error('a'); print('b', file=file, flush=True); open('a.log').read(), text.getvalue()"
     check_beside_plain([making, MOVE, using, CRASH, using])
+
+
+def test_a_logger_that_a_constructor_has_set_up_travels_with_its_object(tmp_path):
+    solver = """
+import logging, sys
+class Solver:
+    def __init__(self):
+        self.log = logging.getLogger("lib.solver")
+        self.log.handlers, self.log.level = [logging.StreamHandler(sys.stdout)], 10
+    def run(self): self.log.info("runs")
+"""
+    check_beside_plain([with_library(tmp_path, solver), "x = [lib.Solver()]", MOVE, "x[0].run()", CRASH, "x[0].run(); lib.Solver().run()"])

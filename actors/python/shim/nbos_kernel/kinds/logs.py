@@ -14,12 +14,14 @@ import sys
 import warnings
 import weakref
 from contextlib import suppress
+from types import FunctionType, ModuleType
 from typing import Any
 
 from nbos_kernel.compat.library import is_being_imported
 from nbos_kernel.internal.project import renames
 from nbos_kernel.internal.settings.imports import is_of_library, watch_table
 from nbos_kernel.kinds import pickle_hooks
+from nbos_kernel.objects.classify import ATOMS, is_a, referents
 from nbos_kernel.objects.digests import Named, attributes
 from nbos_kernel.objects.kind import Found, Kind, Sharing, full_name
 from nbos_kernel.objects.originals import ORIGINALS
@@ -39,6 +41,8 @@ _SET_UP = frozenset(
 _SETS = frozenset("setLevel propagate disabled addHandler addFilter handlers filters basicConfig dictConfig fileConfig".split())
 _KNOWN = frozenset("name level parent propagate handlers disabled filters manager _cache".split())
 _FRESH = (logging.NOTSET, True, False, (), (), ())
+# A logger is looked for so many references below the variables of a cell, among so many objects on each level.
+_LEVELS, _WIDTH = 5, 500
 # No logger has this name. It stands for the handler of records that find no other.
 _LAST_RESORT = " last resort"
 _LAST_HANDLER = logging.lastResort or logging.NullHandler()
@@ -89,8 +93,9 @@ class Logging(Setting):
             entry = _entry(logger)
             base = self._base.get(name)
             if base is None:
-                # A library that makes its logger at its first use does so in every process.
+                # A library that makes its logger at its first use does so in every process, but no copy runs its constructor again.
                 is_lazy = is_of_library(name.partition(".")[0]) and scope.names.isdisjoint(_SETS)
+                is_lazy = is_lazy and (name in self._imported or entry == _FRESH or not _is_in_variable(logger, scope))
                 base = self._base[name] = self._imported.get(name, entry if is_lazy else _FRESH)
             is_own = type(logger) is not logging.Logger and is_made_here(type(logger))
             if entry[3] == base[3] and entry[5] != base[5] and not Context.has_older_nodes:
@@ -147,6 +152,17 @@ class Logging(Setting):
 
     def remove(self, member: str) -> None:
         self.install(member, ())
+
+
+def _is_in_variable(logger: logging.Logger, scope: Scope) -> bool:
+    level, met = [Context.namespace.get(it) for it in scope.names], set[int]()
+    for _ in range(_LEVELS):
+        new = {id(it): it for it in level[:_WIDTH] if id(it) not in met and not is_a(it, type, ModuleType, FunctionType, logging.Logger)}
+        met.update(new)
+        level = [part for it in new.values() for part in referents(it)[:_WIDTH] if type(part) not in ATOMS]
+        if any(it is logger for it in level):
+            return True
+    return False
 
 
 def _loggers() -> list[tuple[str, logging.Logger]]:

@@ -13,7 +13,7 @@ import sys
 import warnings
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from types import CodeType, FunctionType, MethodType, ModuleType
+from types import CodeType, FunctionType, GetSetDescriptorType, MethodType, ModuleType
 from typing import Any, NamedTuple
 
 from nbos_kernel.internal.settings.census import Change
@@ -54,7 +54,9 @@ class Watch(NamedTuple):
         """The options that the statement has set, or the reason why they cannot be read. `has_shown`: the cell had a result."""
         chain, name = self.chain, self._name()
         if chain.use is Use.SET:
-            return list(filter(None, [self._assigned(name)]))
+            if (change := self._assigned(name)) is None and not has_changes and self._sets_compiled(name):
+                return f"'{name}' keeps its value in compiled code"
+            return [] if change is None else [change]
         if self._works_on_default():
             return f"{name}() works on an object that the library keeps in compiled code"
         inner = [it for it in self._calls() if is_compiled_function(it.it)]
@@ -85,11 +87,26 @@ class Watch(NamedTuple):
     def _assigned(self, name: str) -> Change | None:
         """Where the attribute is code of the library, that code runs in the other process too: it may do more than can be seen."""
         it, path, names = self.it, self.path, (*self.rest, name)
-        if path is None or statements.CALLED in names and not is_compiled_function(it):
+        if path is None or not self._can_be_followed():
             return None
         if not self.rest and (there := holders.get(it, ATTRIBUTE, name)) is not MISSING:
             return Change(path, it, ATTRIBUTE, name, MISSING, there) if type(it) is FunctionType else None
         return Change(path, it, PROPERTY, names, MISSING, None) if is_plain(ask(it, PROPERTY, names)) else None
+
+    def _can_be_followed(self) -> bool:
+        """A call on the way is repeated only if it is compiled code or a wrapper of that, as for a singleton of C++."""
+        if statements.CALLED not in self.rest or is_compiled_function(self.it):
+            return True
+        inner = list(self._calls())
+        return len(inner) == 1 and is_compiled_function(inner[0].it) and len(holders.functions_of(self.it)[-1].__code__.co_names) <= 2
+
+    def _sets_compiled(self, name: str) -> bool:
+        """Whether the attribute has a compiled setter, and its value cannot be given to another process."""
+        if self.path is None or not self._can_be_followed():
+            return False
+        cls = type(ask(self.it, PROPERTY, self.rest))
+        setter = next((vars(base)[name] for base in cls.__mro__ if library_of(base) and name in vars(base)), None)
+        return type(setter) is GetSetDescriptorType and name[:2] != "__" or is_a(setter, property) and _is_compiled_method(setter.fset)
 
     def _is_compiled(self) -> bool:
         """Whether the function is compiled code of a library, or calls such code for its effect."""
