@@ -105,7 +105,7 @@ class Watch(NamedTuple):
         if self.path is None or not self._can_be_followed():
             return False
         cls = type(ask(self.it, PROPERTY, self.rest))
-        setter = next((vars(base)[name] for base in cls.__mro__ if library_of(base) and name in vars(base)), None)
+        setter: Any = next((vars(base)[name] for base in cls.__mro__ if library_of(base) and name in vars(base)), None)
         return type(setter) is GetSetDescriptorType and name[:2] != "__" or is_a(setter, property) and _is_compiled_method(setter.fset)
 
     def _is_compiled(self) -> bool:

@@ -33,7 +33,7 @@ def all_below(obj: Any) -> list[Any]:
     cls: Any = type(obj)
     found = [it for it in referents(obj) if type(it) not in ATOMS and it is not cls]
     if _can_conceal(cls) and (left := _LEFT.get(cls, _TRIALS)) != 0:
-        more, size = [], 0
+        more, size = list[Any](), 0
         with suppress(Exception):  # the pickler deals with the errors of a hook
             more, size = _concealed(obj, found)
         _LEFT[cls] = None if more or left is None else 0 if size > _BYTES else left - 1
