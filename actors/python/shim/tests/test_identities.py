@@ -119,6 +119,7 @@ OF_LIBRARY = {
     "table": ("a, b = [], []; x = lib.Ordered(a)", "a in x, b in x"),
     "number beside it": ("a = [1]; x = lib.Ordered(a); ticket = lib.Ticket(a)", "x.items[ticket.number]"),
     "weak table": ("class Own: pass\na = Own(); x = {'on': [lib.Signal()]}; x['on'][0].connect(lambda: 1, a)", "x['on'][0].send(a)"),
+    "memo": ("import copy; a, x = [[1], [2]], {}; twin = copy.deepcopy(a, x)", "copy.deepcopy(a[0], x) is twin[0]"),
     "stored numbers": ("a = lib.Unknown(); x = lib.Problem(a, lib.Unknown())", "x.table[id(a)] is a, x.terms[a]"),
     "many": ("rows = [[it] for it in range(3000)]; x = lib.Ordered(*rows[::2])", "rows.append([]); sum(it in x for it in rows)"),
 }

@@ -2,8 +2,8 @@
 
 Fine-tuning code often has ``head = set(map(id, model.fc.parameters()))``. The same numbers would match no parameter after a move.
 
-A library's numbers do the same once one of its objects has a table that finds values by their own ``id``. Other libraries may use such a
-number as a name, which has to stay.
+A library's numbers do the same once one of its objects has a table whose keys are the ``id`` of objects that it holds. Other libraries may
+use such a number as a name, which has to stay.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class Identities:
         self.renewed: set[int] = set()
 
     def runs(self, cell: list[CodeType], groups: Iterable[Any], reached: set[str], namespace: dict[str, Any]) -> list[str]:
-        """A session pays nothing until it uses ``id``. Returns the notices for a cell that may compare it with outdated numbers."""
+        """Returns the notices for a cell that may compare it with outdated numbers."""
         if "id" not in reached or "id" in namespace:
             return []
         functions = [it for group in groups for it in group.facts.codes]
@@ -81,9 +81,9 @@ class Identities:
 
     def below(self, value: Any, namespace: dict[str, Any]) -> dict[int, Any]:
         """The objects whose numbers the value has."""
-        if type(value) not in ATOMS and (library := _library_with_table(value)) is not None:
+        if type(value) not in ATOMS and (owners := _owners_of_tables(value)):
             self._is_used = True
-            _FOLLOWED.add(library)
+            _FOLLOWED.update(filter(None, (_plain_library(it) for it in owners if it is not None)))
         if not self._is_used or Context.has_older_nodes or not self.objects(_numbers(value, is_sample=True), namespace, value):
             return {}
         found = self.objects(_numbers(value, is_sample=False), namespace, value)
@@ -132,17 +132,26 @@ def _plain_library(cls: Any) -> str | None:
     return library if is_plain and layouts.is_all_python(cls) else None
 
 
-def _library_with_table(value: Any) -> str | None:
-    # Each object stands with the class of the nearest object of a library above it.
+def _owners_of_tables(value: Any) -> list[Any]:
+    """For each table whose keys are addresses of the value's objects, the class of the nearest object of a library above it, or None."""
     work: list[tuple[Any, Any]] = [(value, None)]
-    for it, owner in itertools.islice(work, _NEAREST):
+    tables = []
+    for it, owner in work:
         cls: Any = type(it)
-        if owner is not None and is_a(it, dict) and _is_by_id(it, has_hooks=pickle_hooks.of(owner) is not None):
-            return library_of(owner)
+        if is_a(it, dict) and type(key := next(iter(dict.keys(it)), None)) is int and key in ADDRESSES:
+            tables.append((key, dict.get(it, key), owner))
         if len(work) < _NEAREST and (cls in _HOLDERS or cls.__module__ == "__main__" or _plain_library(cls)):
             owner = cls if _plain_library(cls) else owner
             work += [(part, owner) for part in _first_parts(it) if type(part) not in ATOMS and not is_a(part, type)]
-    return None
+    near = [*(it for it, _ in work), *(part for _, it, _ in tables for part in pickle_hooks.contents(it, 1))] if tables else []
+    addresses = {id(weakref.ref.__call__(it) if is_a(it, weakref.ref) else it) for it in near}
+    return [owner for key, it, owner in tables if key in addresses and not _is_renewed(owner, key, it)]
+
+
+def _is_renewed(owner: Any, key: int, value: Any) -> bool:
+    """A hook can make its table again, unless it takes the numbers from attributes of the values."""
+    has_hooks = owner is not None and pickle_hooks.of(owner) is not None
+    return has_hooks and not any(type(it) is int and it == key for it in instances.all_attributes(value).values())
 
 
 def _first_parts(it: Any) -> Iterable[Any]:
@@ -150,16 +159,6 @@ def _first_parts(it: Any) -> Iterable[Any]:
     if base is None or base.__len__(it) <= _EDGE:
         return referents(it)
     return list(itertools.islice(dict.values(it) if base is dict else base.__iter__(it), _EDGE))
-
-
-def _is_by_id(table: Any, *, has_hooks: bool) -> bool:
-    """A hook can make such a table again, unless it takes the numbers from attributes of the values."""
-    key, value = next(iter(dict.items(table)), (None, None))
-    if type(key) is not int or key not in ADDRESSES:
-        return False
-    if has_hooks:
-        return key == id(value) and any(type(it) is int and it == key for it in instances.all_attributes(value).values())
-    return any(key == id(weakref.ref.__call__(it) if is_a(it, weakref.ref) else it) for it in pickle_hooks.contents(value, 1))
 
 
 def _uses_id(code: CodeType) -> bool:
