@@ -154,7 +154,7 @@ assert ob_q_adb.execute("select x, y, 'tue' as \"n [obday]\" from d, s").fetchal
 assert ob_q_untyped.execute("select d, d as \"d [obday]\" from t").fetchall() == [("wed", "wed")] and ob_q_beside == 1
 ob_q_adb.execute("insert into disk.d values (7)"); ob_q_adb.commit()
 assert sqlite3.connect("ob_q_disk.db").execute("select count(*) from d").fetchone() == (2,)
-# %% case: ob_sqlite_calls_the_notebook [pinned]
+# %% case: ob_sqlite_calls_the_notebook
 import sqlite3
 ob_fdb = sqlite3.connect(":memory:")
 ob_fdb.create_function("ob_pct", 1, lambda x: f"{x:.0%}")

@@ -115,7 +115,7 @@ assert mimetypes.guess_type("a.srg")[0] == "text/srg" and reprlib.repr([1, 2, 3]
 assert sqlite3.connect(":memory:").execute("select ?", (srg_p,)).fetchone() == (4,)
 assert gc.get_threshold() == (900, 11, 12) and sys.getswitchinterval() == 0.01 and sys.get_int_max_str_digits() == 9000
 srg_bye(); assert srg_exit == ["bye"]; atexit.unregister(srg_bye)
-# %% case: sys_sqlite_file [pinned]
+# %% case: sys_sqlite_file
 import sqlite3, os
 if os.path.exists("ssf.db"): os.remove("ssf.db")
 ssf_con = sqlite3.connect("ssf.db"); ssf_con.row_factory = sqlite3.Row

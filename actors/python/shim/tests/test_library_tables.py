@@ -195,3 +195,29 @@ class Guide:
 
 def test_the_entries_of_one_key_in_neighbouring_tables_travel_together(tmp_path):
     check_beside_plain([with_library(tmp_path, RECORDS), "guide = lib.Guide(); guide.step()", CRASH, "guide.step()", MOVE, "guide.step()"])
+
+
+CURRENT = """
+class Manager:
+    current, everything = None, TABLE
+    @classmethod
+    def choose(cls, name):
+        if not cls.current:
+            cls.current = Link(name)
+        return cls.current
+class Link:
+    def __init__(self, name):
+        self.name, self.sent = name, []
+        Manager.current = self
+        ENTER
+def connect(name): Manager.choose(name)
+def send(it): Manager.current.sent.append(it)
+def status(): return Manager.current.name, Manager.current.sent, len(Manager.everything)
+"""
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(("table", "enter"), [("{}", "Manager.everything[name] = self"), ("[]", "Manager.everything.append(self)")])
+def test_the_current_entry_of_a_registry_travels_with_it(tmp_path, table, enter):
+    start = with_library(tmp_path, CURRENT.replace("TABLE", table).replace("ENTER", enter))
+    check_beside_plain([start, "lib.connect('a')", MOVE, "lib.send(1)", MOVE, "lib.send(2)", CRASH, "lib.status()"])

@@ -64,3 +64,56 @@ for schema in "main", "b":
     except sqlite3.OperationalError as error: print(error)
 """
     check_beside_plain([made, MOVE, "rows.description", writing, CRASH, writing])
+
+
+DATABASE = "import functools, sqlite3; db = sqlite3.connect(''); db.executescript(\"create table t as select 'b' a union select 'Ä'\");"
+COUNT = """
+class Count:
+    n = 0
+    def step(self, _): self.n += 1
+    def inverse(self, _): self.n -= 1
+    def value(self): return self.n
+    finalize = value
+"""
+GIVEN = {
+    "function": ("db.create_function('Twice', 1, lambda it: it * times, deterministic=True)", "twice(a) from t"),
+    "second function": ("for n in 1, 2: db.create_function('f', 0, functools.partial(pow, 2, n))", "f()"),
+    "two numbers of arguments": ("db.create_function('f', 1, len); db.create_function('f', 2, max)", "f(a), f(1, 2) from t"),
+    "built-in function": ("db.create_function('lower', 1, str.lower)", "lower(a) from t"),
+    "collation": ("db.create_collation('nocase', lambda a, b: (a < b) - (a > b))", "a from t order by a collate nocase"),
+    "aggregate": (COUNT + "db.create_aggregate('n', 1, Count)", "n(a) from t"),
+    "window": (COUNT + "db.create_window_function('n', 1, Count)", "n(a) over (order by a) from t"),
+}
+
+
+@pytest.mark.parametrize("case", [it for it in GIVEN if it != "window" or sys.version_info >= (3, 11)])
+def test_the_functions_of_a_connection_travel(case):
+    give, query = GIVEN[case]
+    ask = f"db.execute('select {query}').fetchall()"
+    check_beside_plain([DATABASE, "times = 2", give, MOVE, ask, "times = 3", CRASH, ask])
+
+
+def test_a_function_of_sql_shares_its_object_with_the_variables():
+    made = """import sqlite3
+class Store:
+    def __init__(self): self.n, self.db = 0, sqlite3.connect('a.db'); self.db.create_function('up', 0, self.up)
+    def up(self): self.n += 1; return self.n
+store = Store(); db = store.db"""
+    up = "db.execute('select up()').fetchall()"
+    check_beside_plain([made, MOVE, up, MOVE, up, CRASH, "store.n"])
+
+
+def test_a_function_ends_with_its_connection_and_a_refused_one_is_forgotten():
+    made = "import gc, weakref; f = lambda: 1; db.create_function('f', 0, f); watch = weakref.ref(f); del f"
+    refused = "try: db.create_function('g', -5, len)\nexcept sqlite3.Error as error: kept = error"
+    check_beside_plain([DATABASE, refused, MOVE, made + "; db.close(); gc.collect(); watch()"])
+
+
+@pytest.mark.parametrize(
+    "cell",
+    ["db.create_function('like', 2, lambda *_: 0)", "db.create_function('f', 1, len); db.execute('create temp table u(a check(f(a)))')"],
+)
+def test_a_function_that_loading_would_need_pins_its_connection(cell):
+    with moving() as session:
+        session.run(DATABASE, cell)
+        assert session.pinned() == ["db"]

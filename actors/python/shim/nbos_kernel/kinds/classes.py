@@ -10,7 +10,6 @@ instances whose ``__hash__`` is one of them.
 from __future__ import annotations
 
 import abc
-import ctypes
 import enum
 import gc
 import types
@@ -22,6 +21,7 @@ from typing import TYPE_CHECKING, Any
 from nbos_kernel.compat import c_types, cloudpickle, stdlib
 from nbos_kernel.internal.kinds.class_data import METHODS
 from nbos_kernel.internal.objects import folding, siblings
+from nbos_kernel.internal.objects.members import own_dictionary
 from nbos_kernel.kinds import generated
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import ATOMS, covers_attributes, defines, is_a, is_notebook_class, own_dict_member
@@ -201,7 +201,7 @@ def _set(cls: Any, name: str, value: Any) -> None:
     """Without asking the metaclass, except one of C that allows nothing else."""
     how: Any = type(cls).__setattr__
     if _is_covered(cls, name):
-        with _own_dictionary(cls) as own:
+        with own_dictionary(cls) as own:
             own[name] = value
     else:
         (how if isinstance(how, types.WrapperDescriptorType) else type.__setattr__)(cls, name, value)
@@ -210,7 +210,7 @@ def _set(cls: Any, name: str, value: Any) -> None:
 def _delete(cls: Any, name: str) -> None:
     how: Any = type(cls).__delattr__
     if _is_covered(cls, name):
-        with _own_dictionary(cls) as own:
+        with own_dictionary(cls) as own:
             del own[name]
     else:
         (how if isinstance(how, types.WrapperDescriptorType) else type.__delattr__)(cls, name)
@@ -220,15 +220,6 @@ def _is_covered(cls: Any, name: str) -> bool:
     """Whether only a class statement can set this name, because the metaclass has an attribute of its own there, such as ``__name__``."""
     found = next((vars(it)[name] for it in type(cls).__mro__ if name in vars(it)), None)
     return name not in _KEPT_IN_CLASS and defines(type(found), "__set__")
-
-
-@contextmanager
-def _own_dictionary(cls: Any) -> Iterator[dict[str, Any]]:
-    own = gc.get_referents(vars(cls))[0]
-    # Python's cache of attributes does not keep the old values alive.
-    _old = own.copy()
-    yield own
-    ctypes.PYFUNCTYPE(None, ctypes.py_object)(("PyType_Modified", ctypes.pythonapi))(ctypes.py_object(cls))
 
 
 def _reorder(cls: Any, names: list[str]) -> None:

@@ -6,18 +6,21 @@ import contextlib
 import functools
 import gc
 import os
+import re
 import sqlite3
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from nbos_kernel.compat.sqlite import is_read_only
+from nbos_kernel.internal.kinds import sql_functions
 from nbos_kernel.internal.kinds.sqlite import scratch
 from nbos_kernel.internal.project import renames
 from nbos_kernel.internal.project.identity import DESCRIPTORS
 from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.objects.digests import Named
 from nbos_kernel.objects.pins import absent
+from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -45,7 +48,7 @@ class Connection(Named):
     types = ("sqlite3.Connection",)
 
     def children(self, connection: Any) -> Iterable[Any]:
-        return (connection.row_factory, connection.text_factory)
+        return (connection.row_factory, connection.text_factory, *(it.function for it in sql_functions.of(connection)))
 
     def reduce(self, pickler: StatePickler, connection: Any) -> Any:
         if type(connection) is not sqlite3.Connection:
@@ -62,11 +65,17 @@ class Connection(Named):
             databases = _plain(connection, "PRAGMA database_list")
         except sqlite3.ProgrammingError:
             return pickler.pin(connection, "it belongs to another thread")
-        sensitive = _plain(connection, "SELECT 'a' LIKE 'A'") == [(0,)]
-        if _functions(connection) - _built_in(sensitive):
+        functions = sql_functions.of(connection)
+        noted = {it.name for it in functions}
+        # The next query would call a LIKE of the notebook.
+        if "like" in noted or (noted and Context.has_older_nodes):
             return pickler.pin(connection, "SQL calls functions of Python in it")
+        sensitive = _plain(connection, "SELECT 'a' LIKE 'A'") == [(0,)]
+        if any(name.lower() not in noted for name, *_ in _functions(connection) - _built_in(sensitive)):
+            return pickler.pin(connection, "its SQL has functions or collations of unknown origin")
         temporary = _temporary(connection) if any(name == "temp" for _, name, _ in databases) else []
-        if temporary is None:
+        # Functions can lead back to the connection, so they come after its tables.
+        if temporary is None or any(noted.intersection(re.findall(r"\w+", sql.lower())) for sql, _ in temporary):
             return pickler.pin(connection, "it has temporary tables that SQL does not tell how to make again")
         # A real file has an absolute path; a database that was loaded from bytes shows some name.
         files = {name: DESCRIPTORS.path_of(connection, file) if file and os.path.isabs(file) else "" for _, name, file in databases}
@@ -91,6 +100,8 @@ class Connection(Named):
         state = {name: getattr(connection, name) for name in ("isolation_level", "row_factory", "text_factory")}
         if getattr(connection, "autocommit", None) is True:  # with False, a transaction is always open
             state["autocommit"] = True
+        if functions:
+            state["functions"] = list(map(tuple, functions))
         return open_again, (pickler.name, path, content, settings), state, None, None, set_options
 
 
@@ -136,9 +147,9 @@ def _usual_referents() -> int:
 
 
 def _functions(connection: Any) -> frozenset[Any]:
-    """What SQL can call in it. The library does not give the Python function behind a name."""
+    """What SQL can call in it. Each entry begins with the name."""
     functions = ((name, built_in, arguments) for name, built_in, _, _, arguments, _ in _plain(connection, "PRAGMA function_list"))
-    return frozenset((*functions, *(name for _, name in _plain(connection, "PRAGMA collation_list"))))
+    return frozenset((*functions, *((name,) for _, name in _plain(connection, "PRAGMA collation_list"))))
 
 
 @functools.cache
@@ -305,6 +316,8 @@ def set_options(connection: Any, options: dict[str, Any]) -> None:
     for name, value in options.items():
         if hasattr(connection, name):
             setattr(connection, name, value)
+    for method, arguments, keywords in options.get("functions", ()):
+        getattr(connection, method)(*arguments, **keywords)
 
 
 @stored("databases.closed")

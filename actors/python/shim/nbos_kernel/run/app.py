@@ -25,6 +25,7 @@ from traitlets.config import Config
 
 from nbos_kernel.compat import check
 from nbos_kernel.graph import ports
+from nbos_kernel.internal.kinds import sql_functions
 from nbos_kernel.internal.run import ending, repeats
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import environment
@@ -133,6 +134,7 @@ def main(argv: list[str] | None = None) -> None:
         os.environ.setdefault("PYTORCH_NVML_BASED_CUDA_CHECK", "1")
     load()
     VISIBLE.watch()
+    sql_functions.watch()
     environment.enter()
     BOOK.arrive()
     debugger.install()

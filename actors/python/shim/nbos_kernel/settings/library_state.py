@@ -175,7 +175,8 @@ class LibraryState(Setting):
         judged: dict[str, dict[Any, tuple[Change, Verdict]]] = collections.defaultdict(dict)
         observer.late_tables.note(changes, is_new=True)
         changes = observer.late_tables.without_lazy(changes, observer.evidence, self._namespace)
-        found = [*verdicts.without_own_work(list(self._judge(changes)), observer.evidence), *self._bound(scope.names)]
+        found = verdicts.with_pointers(verdicts.without_own_work(list(self._judge(changes)), observer.evidence))
+        found += self._bound(scope.names)
         for change, verdict in (*found, *observer.late_tables.judge(found, changes, observer.evidence, self.stay)):
             if verdict > judged[change.library].get(change.place, (change, Verdict.CACHE))[1]:
                 judged[change.library][change.place] = change, verdict

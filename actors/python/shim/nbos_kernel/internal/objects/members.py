@@ -1,8 +1,11 @@
-"""Finds where the instances of a class keep a slot. The table of a class's members is part of Python's stable ABI."""
+"""The members of a class, as Python's stable ABI shows them: where its instances keep a slot, and its own dictionary."""
 
 from __future__ import annotations
 
 import ctypes
+import gc
+from collections.abc import Iterator
+from contextlib import contextmanager
 from types import MemberDescriptorType
 from typing import Any
 
@@ -36,3 +39,13 @@ def offset_of(slot: Any) -> int:
 def has_buffer(cls: type) -> bool:
     """Whether its instances lend their memory, by the slot ``bf_getbuffer``."""
     return bool(_slot_of(id(cls), 1))
+
+
+@contextmanager
+def own_dictionary(cls: Any) -> Iterator[dict[str, Any]]:
+    """The dictionary behind ``vars(cls)``, for changes that ``setattr`` refuses."""
+    own = gc.get_referents(vars(cls))[0]
+    # Python's cache of attributes does not keep the old values alive.
+    _old = own.copy()
+    yield own
+    ctypes.PYFUNCTYPE(None, ctypes.py_object)(("PyType_Modified", ctypes.pythonapi))(ctypes.py_object(cls))

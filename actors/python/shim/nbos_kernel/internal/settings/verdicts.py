@@ -310,6 +310,24 @@ def beside_meant(judged: Iterable[tuple[Change, Verdict]]) -> list[Change]:
     return [it for it in others if (it.path[0], it.path[1][:-1], it.key) in records]
 
 
+def with_pointers(judged: list[tuple[Change, Verdict]]) -> list[tuple[Change, Verdict]]:
+    """A registry often has a current entry, which looks like an object that is made on demand. It shares the verdict of that entry."""
+    entries: dict[int, tuple[Change, Verdict]] = {}
+    for change, verdict in judged:
+        if verdict > Verdict.ALONG and change.how in (ITEM, CONTENT) and change.row is not None:
+            values = added_to(change.before, change.now) if change.how == CONTENT else (change.now,)
+            entries |= {id(it): (change, verdict) for it in values if it is not MISSING and not holders.is_fixed(it)}
+
+    def verdict_of(change: Change, own: Verdict) -> Verdict:
+        if id(change.now) not in entries or change.how != ATTRIBUTE or change.row is None or is_named_as_cache(str(change.key)):
+            return own
+        entry, verdict = entries[id(change.now)]
+        code = writers_of(entry)
+        return own if writers_of(change).users.isdisjoint(code.setters | code.fillers) else max(own, verdict)
+
+    return [(change, verdict_of(change, verdict)) for change, verdict in judged]
+
+
 def fillings(changes: Iterable[Change]) -> list[Change]:
     """One new entry of each table, and the attributes that have got an object."""
     found = {}
