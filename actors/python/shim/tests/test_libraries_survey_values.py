@@ -210,3 +210,20 @@ pq.write_table(pa.table({'t': pa.array([1, 2], pa.timestamp('s')), 'x': [1.5, 2]
 table = pq.read_table('a.parquet')
 """
     check_beside_plain([made, MOVE, "table"])
+
+
+ENGINE = """
+import enum, pandas as pd, sqlalchemy as sa
+class Colour(enum.Enum): red = 1
+engine, tables = sa.create_engine(URL), sa.MetaData()
+things = sa.Table('things', tables, sa.Column('id', sa.Integer, primary_key=True), sa.Column('colour', sa.Enum(Colour)))
+tables.create_all(engine)
+link = engine.connect()
+"""
+
+
+@pytest.mark.parametrize("url", ["'sqlite://'", "'sqlite:///a.db'"])
+def test_an_engine_of_sqlalchemy_repeats_its_statements_elsewhere(url):
+    add = "link.execute(things.insert(), {'colour': Colour.red}); link.commit()"
+    ask = "link.execute(sa.select(things).where(things.c.colour.regexp_match('r.d'))).all(), len(pd.read_sql('things', engine))"
+    check_beside_plain([ENGINE.replace("URL", url), add, ask, MOVE, add, ask, CRASH, add, ask])

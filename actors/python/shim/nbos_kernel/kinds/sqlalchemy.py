@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from nbos_kernel.internal.objects.layouts import Described, likely_sort
+from nbos_kernel.objects.digests import Named
 from nbos_kernel.objects.kind import Kind
 from nbos_kernel.stored import stored
 
@@ -14,6 +15,18 @@ class Mapping(Kind):
 
     def stays(self, part: Any) -> str | None:
         return "mapped classes belong to their process"
+
+
+class _Statements(Named):
+    """The compiled statements of an engine stay behind, because their hooks leave out what a second run needs."""
+
+    types, exact = ("sqlalchemy.util._collections.LRUCache",), True
+
+    def children(self, cache: Any) -> tuple[Any, ...]:
+        return (cache.size_alert,)
+
+    def reduce(self, pickler: Any, cache: Any) -> Any:
+        return type(cache), (cache.capacity, cache.threshold), (None, {"size_alert": cache.size_alert})
 
 
 class Row(Described):
