@@ -74,6 +74,13 @@ def test_breakpoints_follow_the_session(pair: tuple[Child, Child]) -> None:
     assert not ask(second, "debugInfo")["isStarted"]
 
 
+@pytest.mark.heavy
+def test_the_debugger_is_no_part_of_the_session(child: Child) -> None:
+    ask(child, "initialize", adapterID="t")
+    ask(child, "attach")
+    assert [it["key"] for it in child.execute("pass").delta["groups"] if "patch:" in it["key"]] == []
+
+
 @pytest.mark.skipif(os.geteuid() != 0, reason="another account needs root")
 def test_the_debugger_serves_no_other_account(child: Child) -> None:
     ask(child, "initialize", adapterID="t")

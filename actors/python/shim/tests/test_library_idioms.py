@@ -116,9 +116,14 @@ class Rehashing(Map):
 """
 
 
-@pytest.mark.parametrize("more", ["", "def id(it, address=id): return object, address(it)"])
-def test_a_table_by_address_moves_if_its_hook_mends_it_and_is_pinned_otherwise(tmp_path, more):
-    importing = with_library(tmp_path, BY_ADDRESS + more)
+def test_a_table_by_address_moves(tmp_path):
+    making = "key, other = [], []; table, mending = lib.Map(key, 3), lib.Rehashing(other, 4)"
+    asking = "table[key], mending[other]"
+    check_beside_plain([with_library(tmp_path, BY_ADDRESS), making, MOVE, asking, CRASH, asking])
+
+
+def test_a_table_with_addresses_in_tuples_moves_if_its_hook_mends_it_and_is_pinned_otherwise(tmp_path):
+    importing = with_library(tmp_path, BY_ADDRESS + "def id(it, address=id): return object, address(it)")
     check_beside_plain([importing, "key = []; table = lib.Rehashing(key, 3)", MOVE, "table[key]", CRASH, "table[key]"])
     with moving(NBOS_CHECK="on") as session:
         session.run(importing, "key = []; table = lib.Map(key, 3)")

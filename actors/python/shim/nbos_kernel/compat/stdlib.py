@@ -6,6 +6,7 @@ import abc
 import importlib
 import logging
 import opcode
+import os
 import pickle
 import sys
 import threading
@@ -92,6 +93,11 @@ def callbacks_of(loop: Any) -> list[Any]:
 
 def children_of_multiprocessing() -> list[Any]:
     return list(getattr(sys.modules.get("multiprocessing.process"), "_children", ()))
+
+
+def raw_environment() -> dict[bytes, bytes]:
+    """The table behind ``os.environ``, which is not to be changed."""
+    return getattr(os.environb, "_data", {})
 
 
 def base_executable() -> str:

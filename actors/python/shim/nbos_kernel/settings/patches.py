@@ -26,6 +26,7 @@ from typing import Any
 from nbos_kernel.internal.objects import parsing
 from nbos_kernel.objects.bytecode import code_stores
 from nbos_kernel.objects.classify import defines, is_a, is_notebook_class
+from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.objects.originals import MISSING, ORIGINALS, owner_of
 from nbos_kernel.objects.pins import Placeholder, recipe_of
 from nbos_kernel.objects.rebuild import Context
@@ -341,7 +342,9 @@ class Patches(Setting):
             now = None if setters else value
             self._hooks[key] = now if known is None else dict(zip(known[1], known[2])).get(name, value)
         before = self._hooks[key]
-        if key in self._now:
+        if _is_of_debugger(value):
+            self._now.pop(key, None)
+        elif key in self._now:
             self._unless_back(key)
         elif value is not before:
             if not setters or scope.reaches(setters) or self._of_notebook(value, 2):
@@ -500,6 +503,12 @@ def key_of_attribute(owner: Any, name: str) -> Key | None:
         return (module, path) if found is owner or ORIGINALS.known(module, owner.__qualname__) else None
     module = owner.__name__
     return (module, name) if sys.modules.get(module) is owner else None
+
+
+def _is_of_debugger(hook: Any) -> bool:
+    """Each process starts its own debugger, whose trace function leads to its sockets and its token."""
+    function = hook.func if type(hook) is functools.partial else hook
+    return "pydevd" in sys.modules and library_of(function) in ("pydevd", "_pydevd_bundle", "_pydevd_frame_eval")
 
 
 def _along(text: str) -> Iterator[Any]:

@@ -19,6 +19,7 @@ from nbos_kernel.internal.objects import by_class, layouts
 from nbos_kernel.kinds import pickle_hooks
 from nbos_kernel.objects.classify import ATOMS, is_a, referents
 from nbos_kernel.objects.kind import Sharing, known
+from nbos_kernel.objects.libraries import library_of
 
 # An answer is read so many containers deep.
 _LEVELS = 4
@@ -43,7 +44,10 @@ def all_below(obj: Any) -> list[Any]:
 
 @by_class.cached
 def _can_conceal(cls: Any) -> bool:
-    """Cython shows all references."""
+    """Cython shows all references, and so does a class of the standard library that takes part in garbage collection."""
+    base = [it for it in cls.__mro__ if layouts.adds_fields(it, object)][-1:]
+    if base and library_of(base[0]) is None and layouts.is_collected(base[0]):
+        return False
     hooks = pickle_hooks.of(cls)
     is_compiled = layouts.adds_fields(cls, object) and not layouts.is_all_python(cls) and not hasattr(cls, "__reduce_cython__")
     return hooks is not None and hooks.pickles and is_compiled and known(cls).reduce is None

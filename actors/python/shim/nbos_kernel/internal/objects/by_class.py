@@ -8,15 +8,20 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Collection
-from typing import Any, TypeVar
+from typing import Any, Protocol, TypeVar
 
-T = TypeVar("T")
+T = TypeVar("T", covariant=True)
 # A cache has at most so many classes.
 _MOST = 4096
 _FORGETTERS: list[Callable[[Collection[type]], None]] = []
 
 
-def cached(function: Callable[..., T]) -> functools._lru_cache_wrapper[T]:
+class Cached(Protocol[T]):
+    def __call__(self, cls: Any, /, *more: Any) -> T: ...
+    def cache_clear(self) -> None: ...
+
+
+def cached(function: Callable[..., T]) -> Cached[T]:
     """The function takes a class as its first argument, `cls`."""
     kept: dict[type, dict[tuple[Any, ...], T]] = {}
 

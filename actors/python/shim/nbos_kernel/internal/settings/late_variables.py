@@ -5,6 +5,7 @@ The modules that were there have not read them. So another process hides these v
 
 from __future__ import annotations
 
+import ctypes
 import os
 import sys
 import threading
@@ -16,6 +17,10 @@ from nbos_kernel.compat import stdlib
 from nbos_kernel.settings.setting import Setting
 from nbos_kernel.settings.visible import NAME
 
+# A variable has one value in ``os.environ`` and one for compiled code. ``os.putenv`` sets only the second.
+Values = tuple[bytes | None, bytes | None]
+_getenv = ctypes.PYFUNCTYPE(ctypes.c_char_p, ctypes.c_char_p)(("getenv", ctypes.CDLL(None)))
+
 
 class LateVariables(Setting):
     key = "@environ.late"
@@ -26,7 +31,7 @@ class LateVariables(Setting):
         # By module, the number of those that had changed before its import. Modules since the last change have no entry.
         self._counts: dict[str, int] = {}
         # The imports that run in the main thread, each with its count and the values that it has hidden.
-        self._imports: list[tuple[int, dict[bytes, bytes | None]]] = []
+        self._imports: list[tuple[int, dict[bytes, Values]]] = []
         self._is_loading = False
         self.moved()
         stdlib.around_imports(self._before_import, self._after_import, self._runs_again)
@@ -64,9 +69,9 @@ class LateVariables(Setting):
         # The variables from this number on are hidden already.
         outer = self._imports[-1][0] if self._imports else len(self._variables)
         count = min(outer, self._counts.get(module, outer))
-        hidden = {it: os.environb.get(it) for it in self._variables[count:outer]}
+        hidden = {it: (os.environb.get(it), _getenv(it)) for it in self._variables[count:outer]}
         self._imports.append((count, hidden))
-        _set({it: self._of_host.get(it) for it in hidden})
+        _set({it: (self._of_host.get(it), self._of_host.get(it)) for it in hidden})
 
     def _after_import(self, module: str) -> None:
         if threading.get_ident() != threading.main_thread().ident or not self._imports:
@@ -94,7 +99,7 @@ class LateVariables(Setting):
                 self._variables, self._counts = self._variables + variables, counts
 
     def _first_changes(self) -> list[bytes]:
-        if getattr(os.environb, "_data", None) == self._seen:
+        if stdlib.raw_environment() == self._seen:
             return []
         self._seen = _environment()
         new = {name for name, _ in self._seen.items() ^ self._of_host.items()} - self._changed
@@ -104,12 +109,13 @@ class LateVariables(Setting):
 
 def _environment() -> dict[bytes, bytes]:
     """A copy in one step, because a thread may set a variable."""
-    return dict(getattr(os.environb, "_data", ()))
+    return dict(stdlib.raw_environment())
 
 
-def _set(values: Mapping[bytes, bytes | None]) -> None:
-    for name, text in values.items():
+def _set(values: Mapping[bytes, Values]) -> None:
+    for name, (text, of_process) in values.items():
         if text is None:
             os.environb.pop(name, None)
         else:
             os.environb[name] = text
+        os.unsetenv(name) if of_process is None else os.putenv(name, of_process)
