@@ -1,7 +1,7 @@
 """A copy has the class and the value of its original, whatever the constructor of its library answers."""
 
 import pytest
-from beside import CRASH, check_beside_plain, with_library
+from beside import CRASH, MOVE, check_beside_plain, with_library
 from moving import moving
 
 LIBRARY = """
@@ -105,6 +105,16 @@ def test_a_placeholder_names_its_own_variable(session):
     session.crash()
     for name in ("second", "third"):
         assert f"variable '{name}'" in session.attempt(f"{name}[1].size").evalue
+
+
+@pytest.mark.heavy
+def test_a_constructor_may_refuse_a_call_that_its_signature_allows(tmp_path):
+    source = """
+class Key:
+    def __new__(cls, *parts): return parts[0] if isinstance(parts[0], Key) else super().__new__(cls)
+    def __init__(self, *parts): self.parts = parts
+"""
+    check_beside_plain([with_library(tmp_path, source), "key = lib.Key(1, 2)", CRASH, "key.parts", MOVE, "key.parts"])
 
 
 def test_a_constructor_without_arguments_may_choose_another_class(tmp_path):

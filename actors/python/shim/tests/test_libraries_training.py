@@ -6,6 +6,7 @@ import importlib.util
 import tempfile
 
 import pytest
+from beside import CRASH, MOVE, check_beside_plain
 from moving import DEADLINE, moving, shown_with_moves
 from stock import StockKernel
 
@@ -169,3 +170,14 @@ def test_a_notebook_is_quiet_and_right_with_hand_overs(name: str) -> None:
         assert [session.run(code) for code in cells] == expected
         assert session.notices == []
         assert [it for it in session.manifest.pinned.values() if it["why"] != HISTORY] == []
+
+
+def test_a_seeded_collator_of_transformers_goes_on_with_new_masks() -> None:
+    start = """
+import tokenizers, transformers
+words = tokenizers.models.WordLevel({it: at for at, it in enumerate(['[PAD]', '[MASK]', *'abcdef'])}, '[PAD]')
+tokenizer = transformers.PreTrainedTokenizerFast(tokenizer_object=tokenizers.Tokenizer(words), pad_token='[PAD]', mask_token='[MASK]')
+collate = transformers.DataCollatorForLanguageModeling(tokenizer, mlm_probability=0.5, seed=1)
+"""
+    masks = "collate([{'input_ids': [2, 3, 4, 5, 6, 7] * 3}])['input_ids'].tolist()"
+    check_beside_plain([start, masks, MOVE, masks, CRASH, masks])

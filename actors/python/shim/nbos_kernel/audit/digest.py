@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from nbos_kernel.compat import stdlib
-from nbos_kernel.internal.kinds import hints, hook_calls
+from nbos_kernel.internal.kinds import hints, hook_calls, stamps
 from nbos_kernel.internal.objects import exports
 from nbos_kernel.kinds import instances
 from nbos_kernel.objects.classify import covers_attributes
@@ -183,6 +183,8 @@ class Digest:
         attributes = instances.attributes_of(obj) if covers_attributes(kind) else getattr(obj, "__dict__", None)
         if isinstance(attributes, dict):
             skipped = _OF_FLAGS if issubclass(kind, enum.Flag) else _SKIPPED_ATTRIBUTES
+            if renewed := stamps.of(obj):
+                skipped = skipped.union(it for it in renewed if type(attributes.get(it)) is int)
             below += [(f".{name}", attributes[name]) for name in sorted(attributes, key=str) if name not in skipped]
         slots = _slots(obj, kind)
         below += slots

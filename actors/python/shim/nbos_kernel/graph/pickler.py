@@ -25,7 +25,7 @@ import nbos_kernel.extras  # noqa: F401 - its files say what is known of their k
 from nbos_kernel.compat import c_types, cloudpickle
 from nbos_kernel.graph.walk import Facts, Walker
 from nbos_kernel.internal.graph import overwrites
-from nbos_kernel.internal.kinds import additions, c_libraries, dictionaries, interned, protocol, queues, tls, unhooked  # noqa: F401 - the same
+from nbos_kernel.internal.kinds import additions, c_libraries, dictionaries, interned, protocol, queues, stamps, tls, unhooked  # noqa: F401
 from nbos_kernel.internal.kinds.identities import IDENTITIES, identity_of
 from nbos_kernel.internal.objects import exports, folding, layouts, orders
 from nbos_kernel.internal.objects.heap import Heap
@@ -261,7 +261,11 @@ class StatePickler(cloudpickle_package.Pickler):
             return pickle_hooks.reduce(self, obj, hooks)
         if additions.of_base(cls) is not None:
             return additions.beside_base(obj, self.ordinary(obj))
-        return additions.with_them(obj, self.ordinary(obj)) if additions.can_be_lost(cls) else self.ordinary(obj)
+        if additions.can_be_lost(cls):
+            return additions.with_them(obj, self.ordinary(obj))
+        reduced = self.ordinary(obj)
+        is_copied = type(reduced) is tuple and reduced[0] is not rebuild.pinned
+        return additions.with_these(reduced, renewed) if is_copied and (renewed := stamps.of(obj)) else reduced
 
     def ordinary(self, obj: Any) -> Any:
         """What the pickle protocol says, asked here so that a refusal costs only this object."""

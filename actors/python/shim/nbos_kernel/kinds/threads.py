@@ -13,7 +13,7 @@ import threading
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
-from nbos_kernel.internal.kinds import additions
+from nbos_kernel.internal.kinds import additions, stamps
 from nbos_kernel.internal.objects.layouts import Described
 from nbos_kernel.kinds.instances import instance
 from nbos_kernel.kinds.unpicklable import WORKS_HERE, Apart
@@ -77,7 +77,7 @@ class Local(Kind):
         return list(local.__dict__.values())
 
     def reduce(self, pickler: StatePickler, local: Any) -> Any:
-        return local_of, (type(local), *_made_with(local)), dict(local.__dict__), None, None, set_local
+        return local_of, (type(local), *_made_with(local)), local.__dict__ | stamps.of(local), None, None, set_local
 
 
 class Future(Described):

@@ -11,6 +11,7 @@ import pickle
 import sys
 import types
 import weakref
+from contextlib import suppress
 from typing import Any
 
 from nbos_kernel.compat import cloudpickle, function_versions
@@ -163,9 +164,12 @@ def class_or(tracker_id: str, copy: bytes) -> Any:
 
 @stored("rebuild.exactly")
 def exactly(cls: Any) -> Any:
-    """A `__new__` may choose another class when it gets no arguments, as scipy's `Normal` gives a `StandardNormal`."""
-    made = cls.__new__(cls)
-    return made if type(made) is cls else object.__new__(cls)
+    """A `__new__` may choose another class when it gets no arguments, as scipy's `Normal` gives a `StandardNormal`. It may also
+    refuse, though its signature allows the call."""
+    with suppress(Exception):
+        if type(made := cls.__new__(cls)) is cls:
+            return made
+    return object.__new__(cls)
 
 
 @stored("rebuild.new")
