@@ -2,5 +2,6 @@
 //!
 //! The shim loads this library with `ctypes` and calls its C functions while it holds the interpreter's lock.
 
+mod clock;
 mod objects;
 mod pages;

@@ -171,6 +171,7 @@ class Capture:
         session.groups.loosen(self._before, self._plan.codes)
         _warn(*IDENTITIES.runs(self._plan.codes, session.groups.by_key.values(), self._plan.names | reads, session.namespace))
         IDENTITIES.let_go()
+        _warn(*session.clock.runs(self._plan.names | reads))
         session.fold(session.groups.of(self._before))
         self._unnamed.expect(self._before)
         self._is_looked_at = False

@@ -25,6 +25,7 @@ from nbos_kernel.internal.graph.stale import Stale
 from nbos_kernel.internal.objects import by_class, folding, scanner
 from nbos_kernel.internal.packages.own import OwnPython
 from nbos_kernel.internal.settings.callbacks import Callbacks
+from nbos_kernel.internal.settings.clock import Clock
 from nbos_kernel.internal.settings.descriptors import BareDescriptors
 from nbos_kernel.internal.settings.keras_seed import KerasSeed
 from nbos_kernel.internal.settings.late_variables import LateVariables
@@ -74,9 +75,9 @@ class Session:
         self.history = History(shell)
         self.imports = Imports()
         self.callbacks, self.descriptors = Callbacks(), BareDescriptors(self.namespace)
-        self.late_variables = LateVariables()
+        self.late_variables, self.clock = LateVariables(), Clock()
         self.ambient: list[Setting] = [self.late_variables, *providers(shell), CythonCells(), JaxConfig(), Torch(), CudaRandom(CUDA)]
-        self.ambient += [self.callbacks, self.descriptors]
+        self.ambient += [self.callbacks, self.descriptors, self.clock]
         patches = Patches(self.namespace)
         self.libraries = LibraryState(shell, self.why_it_stays, lambda: self.groups.owner, self._with_pins, lambda: self.chunks.check())
         self.libraries.listen(patches)

@@ -583,7 +583,7 @@ class Kernel(TurnKernel):
 
     def _install(self, header: dict[str, Any], bodies: list[Body], *, may_ask: bool) -> None:
         assert self._side is not None
-        start = time.perf_counter()
+        start = time.monotonic()  # a load may set the other clock
         try:
             self._renames.follow_frame(header, bodies)
             if self._audit is not None:
@@ -595,5 +595,5 @@ class Kernel(TurnKernel):
             return
         self._lease.loaded(has_threads=self._capture.watched())
         self._release.tidy()
-        took = int((time.perf_counter() - start) * 1e6)
+        took = int((time.monotonic() - start) * 1e6)
         self._side.send({"t": "applied", "id": header.get("id"), "failed": failed, "took_us": took})
