@@ -117,3 +117,14 @@ def test_a_function_that_loading_would_need_pins_its_connection(cell):
     with moving() as session:
         session.run(DATABASE, cell)
         assert session.pinned() == ["db"]
+
+
+def test_connections_that_share_a_database_in_memory_stay_together():
+    with moving() as session:
+        session.run(
+            "import sqlite3; uri = 'file:m?mode=memory&cache=shared'; a = sqlite3.connect(uri, uri=True); a.execute('create table t(n)');"
+        )
+        assert session.pinned() == []
+        session.run("b = sqlite3.connect(uri, uri=True)")
+        session.move()
+        assert session.pinned() == ["a", "b"]

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
-from nbos_kernel.compat.sqlite import is_read_only
+from nbos_kernel.compat.sqlite import is_read_only, shares_cache
 from nbos_kernel.internal.kinds import sql_functions
 from nbos_kernel.internal.kinds.sqlite import scratch
 from nbos_kernel.internal.project import renames
@@ -79,6 +79,8 @@ class Connection(Named):
             return pickler.pin(connection, "it has temporary tables that SQL does not tell how to make again")
         # A real file has an absolute path; a database that was loaded from bytes shows some name.
         files = {name: DESCRIPTORS.path_of(connection, file) if file and os.path.isabs(file) else "" for _, name, file in databases}
+        if any(not file for name, file in files.items() if name != "temp") and shares_cache(connection):
+            return pickler.pin(connection, "it shares its database in memory with another connection")
         # SQLite keeps the old name for its journal, so another connection to a renamed database could miss rows.
         if any(files[name] not in ("", renames.present(file)) for _, name, file in databases):
             return pickler.pin(connection, "its file was deleted or renamed")
