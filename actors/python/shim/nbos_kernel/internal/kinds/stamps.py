@@ -43,7 +43,9 @@ def _questions(cls: type) -> frozenset[str]:
     """A class with hooks or a destructor has its own plan for another process. One that starts threads must start them again there."""
     names: set[str] = set()
     for base in filter(library_of, cls.__mro__) if pickle_hooks.of(cls) is None else ():
-        for function in (it for member in vars(base).values() for it in holders.functions_of(member)):
+        # The `__repr__` of each dataclass asks for the thread.
+        members = [it for name, it in vars(base).items() if name != "__repr__"]
+        for function in (it for member in members for it in holders.functions_of(member)):
             code_names(function.__code__, names)
     return frozenset() if "Thread" in names else (_OF_THREAD | {"getpid"}) & names
 
