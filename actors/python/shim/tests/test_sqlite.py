@@ -66,7 +66,7 @@ for schema in "main", "b":
     check_beside_plain([made, MOVE, "rows.description", writing, CRASH, writing])
 
 
-DATABASE = "import functools, sqlite3; db = sqlite3.connect(''); db.executescript(\"create table t as select 'b' a union select 'Ä'\");"
+DATABASE = "import functools, sqlite3; db = sqlite3.connect('a.db'); db.executescript(\"create table t as select 'b' a union select 'Ä'\");"
 COUNT = """
 class Count:
     n = 0
@@ -119,6 +119,7 @@ def test_a_function_that_loading_would_need_pins_its_connection(cell):
         assert session.pinned() == ["db"]
 
 
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="a database in memory moves since Python 3.11")
 def test_connections_that_share_a_database_in_memory_stay_together():
     with moving() as session:
         session.run(

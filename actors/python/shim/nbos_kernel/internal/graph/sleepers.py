@@ -36,8 +36,12 @@ def is_parked(thread: threading.Thread) -> bool:
     try:
         with open(f"/proc/self/task/{thread.native_id}/syscall") as file:
             call = file.read().split()
+        # A thread that was woken shows its old call until its processor has queued it.
+        with open(f"/proc/self/task/{thread.native_id}/stat", "rb") as status:
+            if status.read().rpartition(b")")[2].split()[0] != b"S":
+                return False
         code = sys._current_frames()[thread.ident or 0].f_code
-    except (OSError, KeyError):
+    except (OSError, LookupError):
         return False
     if call[0] == _FUTEX:
         # The wait for the interpreter's lock has a time limit.
