@@ -287,3 +287,30 @@ class Model:
 def test_the_order_of_addresses_is_no_difference(tmp_path):
     show = "[it.number for it in model.weak], [sorted(it.number for it in one) for one in model.sets]"
     check_beside_plain([with_library(tmp_path, AGENTS), "model = lib.Model()", MOVE, show])
+
+
+def test_code_that_a_hook_leaves_in_the_compiled_part_pins_its_object():
+    making = """
+import kiwisolver, weakref
+class Unknown(kiwisolver.Variable):
+    def __reduce__(self): return Unknown, (self.name(),)
+class Owner:
+    def told(self): pass
+class Keeps(Unknown):
+    def __reduce__(self): return Keeps, (self.name(), self.context())
+owner, seen = Owner(), []
+bare, function, method, builtin = Unknown('a'), Unknown('b'), Unknown('c'), Unknown('d')
+kept = Keeps('e', [lambda: 5])
+"""
+    listening = (
+        "function.setContext({'on': [lambda: 1]}); method.setContext(weakref.WeakMethod(owner.told)); builtin.setContext(seen.append)"
+    )
+    with moving(NBOS_CHECK="on") as session:
+        session.run(making)
+        session.move()
+        assert session.pinned() == []
+        session.run(listening)
+        session.move()
+        assert session.pinned() == ["builtin", "function", "method"]
+        assert session.run("bare.name(), kept.context()[0]()") == "('a', 5)"
+        assert "function<references to <lambda>> is missing there" in "".join(session.notices)

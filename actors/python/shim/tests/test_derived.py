@@ -43,6 +43,17 @@ def test_a_table_whose_attributes_are_its_items_keeps_its_default():
     check_beside_plain([IMPORTS, making, CRASH, "x['b'], dict(x)"])
 
 
+@pytest.mark.parametrize(
+    "base, arguments, question",
+    [("kiwisolver.Variable", "'a',", "x.name()"), ("struct.Struct", "'<i',", "x.pack(1)"), ("_random.Random", "3,", "x.random()")],
+)
+def test_the_notebooks_hook_copies_a_compiled_class_that_was_made_at_run_time(base, arguments, question):
+    making = (
+        f"class Own({base}):\n    def __reduce__(self): return Own, ({arguments}), vars(self)\nx = Own({arguments}); x.rows = rows = []"
+    )
+    check_beside_plain(["import _random, kiwisolver, struct", making, CRASH, f"{question}, x.rows is rows"])
+
+
 def test_a_task_keeps_its_attributes():
     making = "x = asyncio.create_task(asyncio.sleep(0, 1)); x.rows = rows = []; await x"
     check_beside_plain([IMPORTS, making, CRASH, "x.result(), x.rows is rows"])

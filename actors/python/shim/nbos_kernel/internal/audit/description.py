@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
 from nbos_kernel.audit.digest import Digest
+from nbos_kernel.internal.audit import listeners
 from nbos_kernel.internal.kinds.parts import ADDRESSES, fields_of
 from nbos_kernel.internal.objects.panics import as_errors
 from nbos_kernel.kinds import classes
@@ -103,6 +104,7 @@ class Describer(Digest):
         try:
             text, below = self._by_address(obj, cls) or self._data(obj, cls) or self._look(obj, cls)
             below = [*below, *((f".{name}", it) for name, it in fields_of(obj).items() if type(it) in ATOMS and not self._is_outline)]
+            below += listeners.counted(obj, below)
         except Exception as error:  # noqa: BLE001 - code of libraries
             return f"unreadable {full_name(cls)} {type(error).__name__}", []
         if cls not in self._identities:
