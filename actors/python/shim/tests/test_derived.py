@@ -54,6 +54,22 @@ def test_the_notebooks_hook_copies_a_compiled_class_that_was_made_at_run_time(ba
     check_beside_plain(["import _random, kiwisolver, struct", making, CRASH, f"{question}, x.rows is rows"])
 
 
+@pytest.mark.parametrize("bases", ["Contours", "Named, Contours"])
+def test_a_class_on_top_of_pybind11_moves(bases):
+    making = f"""
+from contourpy import Mpl2005ContourGenerator as Contours
+class Named: pass
+class Own({bases}):
+    level = 0.5
+    def __init__(self, z): self.z = z; super().__init__(*np.meshgrid([0.0, 1], [0.0, 1]), z, np.zeros((2, 2), bool))
+    def __reduce__(self): return type(self), (self.z,)
+class Further(Own): pass
+x = Further(np.eye(2))
+"""
+    show = "print(x.lines(x.level), type(Own), Further.__mro__, type(x) is Further)"
+    check_beside_plain([IMPORTS, making, CRASH, show, "Own.level = 0.25", MOVE, show])
+
+
 def test_a_task_keeps_its_attributes():
     making = "x = asyncio.create_task(asyncio.sleep(0, 1)); x.rows = rows = []; await x"
     check_beside_plain([IMPORTS, making, CRASH, "x.result(), x.rows is rows"])

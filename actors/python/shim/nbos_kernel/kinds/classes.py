@@ -12,6 +12,7 @@ from __future__ import annotations
 import abc
 import enum
 import gc
+import sys
 import types
 import weakref
 from collections.abc import Iterable, Iterator
@@ -65,9 +66,14 @@ def skeleton(cls: Any) -> Skeleton:
         if c_types.leads_back(cls):
             raise TypeError(f"the structure {cls.__name__} has pointers to its own kind")
         extra |= {name: vars(cls)[name] for name in _LAYOUT if name in vars(cls)}
-    # ctypes does not show its metaclasses.
-    metaclass = None if type(cls).__module__ == "_ctypes" else type(cls)
-    return identity(cls), metaclass, cls.__name__, cls.__bases__, extra
+    return identity(cls), None if _has_hidden_metaclass(cls) else type(cls), cls.__name__, cls.__bases__, extra
+
+
+def _has_hidden_metaclass(cls: Any) -> bool:
+    """No module shows the compiled metaclasses of ctypes, pybind11 and nanobind, so only the bases lead to them."""
+    meta = type(cls)
+    is_hidden = meta.__module__ not in sys.modules and not is_notebook_class(meta)
+    return meta.__module__ == "_ctypes" or (is_hidden and any(type(it) is meta for it in cls.__bases__))
 
 
 def _first_slots(cls: Any) -> str | tuple[str, ...] | None:
