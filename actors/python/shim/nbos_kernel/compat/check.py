@@ -62,6 +62,7 @@ OPTIONAL = (
         unchecked="_async_writer _closed _file_name _general_file_writer _logdir _worker",
         files="kinds/tensorboard.py",
     ),
+    Library("traits", checked={"traits.ctrait": "CTrait._notifiers CTrait._set_property"}, files="kinds/traits.py"),
     Library("comm", checked={}, unchecked="_closed _msg_callback", files="settings/comms.py"),
     Library("flax", checked={"flax.serialization": "_STATE_DICT_REGISTRY"}, files="settings/jax_options.py"),
     Library("transformers", checked={"transformers.trainer": "Trainer._save_checkpoint"}, files="callbacks/transformers.py"),
