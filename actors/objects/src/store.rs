@@ -25,13 +25,16 @@ use crate::{BlobId, Error};
 
 mod arrival;
 mod coming;
+mod direct;
 mod flush;
 mod room;
 #[cfg(test)]
 mod tests;
+mod ways;
 
 pub(crate) use coming::{Bringer, Turn};
 pub(crate) use flush::Flusher;
+use ways::{Way, Ways};
 
 /// The ending of a compressed chunk's file.
 const PACKED: &str = ".zst";
@@ -58,6 +61,7 @@ pub(crate) struct Store {
     /// How many chunks are on their way to peers while a call waits for them. The flusher makes way for these too, for a while.
     pub(crate) awaited: AtomicUsize,
     coming: coming::Coming,
+    ways: Mutex<Ways>,
     pub(crate) dependents: Mutex<Dependents>,
     /// Notified when there may be garbage that is worth a sweep.
     pub(crate) sweep_wanted: Notify,
@@ -97,6 +101,8 @@ struct Entry {
     serial: u64,
     place: Place,
     durable: bool,
+    /// A file is read in the way in which it was written.
+    way: Way,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -131,6 +137,7 @@ impl Store {
             urgent: AtomicUsize::new(0),
             awaited: AtomicUsize::new(0),
             coming: coming::Coming::default(),
+            ways: Mutex::default(),
             dependents: Mutex::default(),
             sweep_wanted: Notify::new(),
             has_leftovers: AtomicBool::new(false),
@@ -248,8 +255,15 @@ impl Store {
     /// Reads the chunk as it is stored. It is not verified here, because the receiver verifies it.
     pub(crate) fn read_encoded(&self, id: &BlobId) -> Result<Encoded, Error> {
         let (mut file, entry) = self.open_file(id)?;
-        let mut bytes = Vec::with_capacity(usize::try_from(entry.len).unwrap_or(0));
-        io::Read::read_to_end(&mut file, &mut bytes).map_err(storage("read a chunk"))?;
+        let len = usize::try_from(entry.len).unwrap_or(0);
+        let bytes = match (entry.way == Way::Direct).then(|| direct::read(&file, len)) {
+            Some(Some(bytes)) => bytes,
+            Some(None) | None => {
+                let mut bytes = Vec::with_capacity(len);
+                io::Read::read_to_end(&mut file, &mut bytes).map_err(storage("read a chunk"))?;
+                bytes.into()
+            }
+        };
         if self
             .index
             .lock()
@@ -262,7 +276,7 @@ impl Store {
         }
         Ok(Encoded {
             encoding: entry.encoding,
-            bytes: bytes.into(),
+            bytes,
         })
     }
 
@@ -356,6 +370,7 @@ impl Entry {
             serial,
             place: Place::Fresh,
             durable: false,
+            way: Way::Cached,
         }
     }
 }

@@ -3,12 +3,18 @@
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::PathBuf;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use super::direct::Gathered;
+use super::ways::Way;
 use super::{Entry, Store, failed, fresh_name};
 use crate::encoding::Encoding;
+use crate::push::EXPRESS_BYTES;
 use crate::user::User;
 use crate::{BlobId, Error};
+
+/// A direct write that the file system has refused counts as so slow, and is seldom tried again.
+const REFUSED: Duration = Duration::from_secs(10);
 
 /// A chunk that is being written. If this value is dropped before `finish`, no file is left.
 pub(crate) struct Arrival<'a> {
@@ -20,6 +26,9 @@ pub(crate) struct Arrival<'a> {
     path: PathBuf,
     file: File,
     len: u64,
+    /// The pieces of a chunk that goes directly to the disk.
+    gathered: Option<Gathered>,
+    writing: Duration,
     hasher: blake3::Hasher,
     adopted: bool,
 }
@@ -37,6 +46,7 @@ impl Store {
         let path = self.fresh.join(fresh_name(&id, encoding, serial));
         let file = self.make_file(&path, len as u64);
         let file = file.map_err(|error| failed(id, "begin a chunk", error))?;
+        let is_direct = len as u64 > EXPRESS_BYTES && self.ways.lock().choose(len as u64) == Way::Direct;
         Ok(Arrival {
             store: self,
             id,
@@ -46,6 +56,8 @@ impl Store {
             path,
             file,
             len: 0,
+            gathered: is_direct.then(|| Gathered::with_room(len)),
+            writing: Duration::ZERO,
             hasher: blake3::Hasher::new(),
             adopted: false,
         })
@@ -76,17 +88,43 @@ impl Arrival<'_> {
             return Err(failed(self.id, "write a chunk", kind.into()));
         }
         self.len += piece.len() as u64;
-        self.file
-            .write_all(piece)
-            .map_err(|error| failed(self.id, "write a chunk", error))
+        if let Some(gathered) = &mut self.gathered {
+            gathered.add(piece);
+            return Ok(());
+        }
+        let began = Instant::now();
+        let written = self.file.write_all(piece);
+        self.writing += began.elapsed();
+        written.map_err(|error| failed(self.id, "write a chunk", error))
+    }
+
+    /// Writes the gathered pieces, if there are any. Gives the way that the chunk has taken.
+    fn complete(&mut self) -> Result<Way, Error> {
+        let Some(gathered) = self.gathered.take() else {
+            if self.len > EXPRESS_BYTES {
+                self.store.ways.lock().note(Way::Cached, self.len, self.writing);
+            }
+            return Ok(Way::Cached);
+        };
+        let (began, written) = (Instant::now(), gathered.write(&self.file));
+        let (way, took) = match written.map_err(|error| failed(self.id, "write a chunk", error))? {
+            true => (Way::Direct, began.elapsed()),
+            false => (Way::Cached, REFUSED),
+        };
+        self.store.ways.lock().note(Way::Direct, self.len, took);
+        Ok(way)
     }
 
     pub(super) fn adopt(mut self, now: Instant) -> Result<(), Error> {
+        let way = self.complete()?;
         if self.file.metadata().map(|file| file.len()).ok() != Some(self.len) {
             let cut = self.file.set_len(self.len);
             cut.map_err(|error| failed(self.id, "write a chunk", error))?;
         }
-        let entry = Entry::fresh(self.encoding, self.len, self.serial, now);
+        let entry = Entry {
+            way,
+            ..Entry::fresh(self.encoding, self.len, self.serial, now)
+        };
         self.adopted = self.store.admit(self.id, entry, self.user);
         Ok(())
     }

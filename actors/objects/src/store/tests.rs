@@ -443,3 +443,49 @@ fn the_copy_of_a_second_user_replaces_the_first_without_a_moment_of_danger() {
         .expect("retains");
     assert_eq!((folders(), store.index.lock().users.len()), ((0, 0), 0));
 }
+
+#[test]
+fn chunks_come_back_whole_on_either_way_also_in_the_files_of_longer_ones() {
+    let lengths = [4 << 20, (1 << 20) + 1, (1 << 20) - 1, 1 << 20, 300_000, 3 << 20];
+    let (dir, store) = store();
+    let (mut now, mut last) = (Instant::now(), None);
+    for (round, len) in lengths.into_iter().chain(lengths).enumerate() {
+        let way = [Way::Direct, Way::Direct, Way::Cached, Way::Direct][round % 4];
+        prefer(&store, way);
+        let content: Vec<u8> = (0..len).map(|at| (at % 251 + round) as u8).collect();
+        let id = put(&store, &content, now).expect("stores");
+        assert_eq!(store.read(&id).expect("reads"), content);
+        assert_eq!(fs::read(file_of(&store, &id)).expect("is there"), content);
+        now += 2 * GRACE;
+        store.retain(&retention(&BTreeSet::from([id]), now)).expect("collects");
+        last = Some((id, content));
+    }
+    drop(store);
+    let (id, content) = last.expect("a chunk");
+    let store = Store::open(dir.path(), now).expect("opens");
+    assert_eq!(store.read(&id).expect("reads"), content);
+}
+
+#[test]
+fn damage_to_a_direct_file_is_found() {
+    let (_dir, store) = store();
+    let cut = |len| move |path: &Path| File::options().write(true).open(path)?.set_len(len);
+    for harm in [cut(4096), cut((1 << 20) + 1), cut(2 << 20)] {
+        prefer(&store, Way::Direct);
+        let id = put(&store, &vec![7; 1 << 20], Instant::now()).expect("stores");
+        harm(&file_of(&store, &id)).expect("is harmed");
+        assert!(matches!(store.read(&id), Err(Error::Corrupt(_))));
+    }
+    prefer(&store, Way::Direct);
+    let id = put(&store, &vec![7; 1 << 20], Instant::now()).expect("stores");
+    damage(&store, &id);
+    assert!(matches!(store.read(&id), Err(Error::Corrupt(_))));
+}
+
+fn prefer(store: &Store, wanted: Way) {
+    let mut ways = Ways::default();
+    for way in [Way::Cached, Way::Direct] {
+        ways.note(way, 1, Duration::from_secs(if way == wanted { 1 } else { 100 }));
+    }
+    *store.ways.lock() = ways;
+}
