@@ -23,6 +23,8 @@ pub(super) struct Atoms {
     text: Option<Object>,
     integer: Option<Object>,
     float: Option<Object>,
+    truth: Option<Object>,
+    none: Option<Object>,
     /// Recent texts by their addresses, with their signatures. They are held, so their addresses are their own.
     texts: Vec<(Option<Owned>, u64)>,
     sizes: Vec<u8>,
@@ -34,6 +36,8 @@ impl Atoms {
             Sort::Str => self.text = Some(class),
             Sort::Int => self.integer = Some(class),
             Sort::Float => self.float = Some(class),
+            Sort::Bool => self.truth = Some(class),
+            Sort::None => self.none = Some(class),
             _ => {}
         }
         self.resize(FEW)
@@ -78,6 +82,10 @@ impl Atoms {
         } else if class == self.float {
             let value = it.float();
             (!value.is_nan()).then(|| Sort::float(value))
+        } else if class == self.truth {
+            Sort::Bool.atom(it)
+        } else if class == self.none {
+            Sort::None.atom(it)
         } else {
             None
         }
@@ -89,7 +97,9 @@ impl Atoms {
         match Some(it.class()) {
             class if class == self.text => Sort::Str,
             class if class == self.integer => Sort::Int,
-            _ => Sort::Float,
+            class if class == self.float => Sort::Float,
+            class if class == self.truth => Sort::Bool,
+            _ => Sort::None,
         }
     }
 

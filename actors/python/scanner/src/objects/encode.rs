@@ -10,7 +10,7 @@ use std::ops::Range;
 use super::memory::{Map, Push, mix};
 use super::numbers::join;
 use super::reader::Sort;
-use super::scan::{Form, RANKS, SOON, Scan};
+use super::scan::{BATCH, Form, RANKS, SOON, Scan};
 use super::sys::{Object, Owned, prefetch};
 use super::{Result, Stop, arrays};
 
@@ -283,6 +283,7 @@ impl<'a> Encoder<'a> {
 
     #[inline(never)]
     fn bare_items(&mut self, items: Range<usize>) -> Result {
+        let (end, mut fetched) = (items.end, 0);
         for at in items {
             let it = self.scan.reader.read[at];
             // The items of a sorted column lie all over the memory.
@@ -296,14 +297,15 @@ impl<'a> Encoder<'a> {
                 self.sections[self.stage].atom(it, sort, signature)?;
                 continue;
             }
+            if at >= fetched {
+                fetched = end.min(at + BATCH);
+                self.scan.prefetch_numbers(at + 1..fetched);
+            }
             let item = self.scan.item(it)?;
             self.signature = mix(self.signature, item.signature);
             match item.form {
                 Form::Atom(sort) => self.sections[self.stage].atom(it, sort, item.signature),
-                Form::Node => {
-                    let number = self.scan.numbers.near(it.address()).ok_or(Stop::Refused)?;
-                    self.out().sized(op::BINGET, NODES + number)
-                }
+                Form::Node => self.out().sized(op::BINGET, NODES + item.number),
                 Form::Value | Form::Outside => self.foreign(it, item.form),
             }?;
         }

@@ -19,6 +19,7 @@ mod recall;
 mod scan;
 mod stamps;
 mod sys;
+mod waiting;
 mod witnesses;
 
 pub(crate) use arrays::sign;

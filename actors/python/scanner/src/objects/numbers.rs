@@ -6,7 +6,7 @@
 use super::memory::{Addresses, Map, Push, mix};
 use super::notes::Notes;
 use super::stamps::Stamps;
-use super::sys::Object;
+use super::sys::{Object, prefetch};
 use super::witnesses::Witnesses;
 use super::{Result, Stop};
 
@@ -61,6 +61,21 @@ impl Numbers {
 
     pub(super) fn prefetch(&self, address: usize) {
         self.by_address.prefetch(address);
+    }
+
+    /// The object may be long gone, which a hint does not mind.
+    #[inline(always)]
+    pub(super) fn prefetch_object(&self, block: usize, place: usize) {
+        if let Some(address) = self.blocks[block].addresses.get(place) {
+            // An instance has the address of its attributes before its head.
+            prefetch(address.wrapping_sub(32));
+            prefetch(address + 32);
+        }
+    }
+
+    /// Whether the next number would take a new block.
+    pub(super) fn is_full(&self) -> bool {
+        self.open.is_none_or(|block| !self.has_room(block))
     }
 
     /// Gives a new number.

@@ -12,8 +12,9 @@ use super::notes::{Fixed, LongNote, Note};
 use super::numbers::{Numbers, join, split};
 use super::pieces::{Piece, listed};
 use super::reader::{Layout, Sort, Table};
-use super::scan::{Form, Item, Scan, first_mark, is_key};
+use super::scan::{Form, Item, SOON, Scan, first_mark, is_key};
 use super::sys::{Object, Owned, prefetch, with_memory};
+use super::waiting::Waiting;
 use super::{Result, Stop};
 use crate::pages::PAGE;
 
@@ -32,7 +33,7 @@ pub(super) struct Recall {
     referents: Vec<u32>,
     pages: Vec<u32>,
     /// The referents of recalled nodes: those that are not tried yet, those that have to be read, and outside objects.
-    work: Vec<u32>,
+    waiting: Waiting,
     unread: Vec<u32>,
     outside: Vec<usize>,
 }
@@ -63,28 +64,26 @@ impl Recall {
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.unread.is_empty() && self.outside.is_empty()
+        self.waiting.is_empty() && self.unread.is_empty() && self.outside.is_empty()
     }
 }
 
 impl Scan {
-    /// Meets a node and all below it whose notes hold. False if the node has to be read.
+    /// Meets a node whose note holds, and leaves its referents to `follow`. False if the node has to be read.
     #[inline(always)]
     pub(super) fn recalls(&mut self, it: Object, layout: Layout, number: u32) -> Result<bool> {
         if self.recall.phase == Phase::Unchecked && self.numbers.notes(split(number).0).stamp != 0 {
             self.check_pages();
         }
-        if self.recall.phase != Phase::Checked || !self.recalls_one(it, layout, number)? {
-            return Ok(false);
-        }
-        self.recall.work.pop().map_or(Ok(()), |next| self.follow(next))?;
-        Ok(true)
+        Ok(self.recall.phase == Phase::Checked && self.recalls_one(it, layout, number)?)
     }
 
-    /// Meets a referent, and all that wait in `work`.
-    fn follow(&mut self, mut number: u32) -> Result {
-        loop {
+    /// Meets the referents that wait, and all below them whose notes hold.
+    #[inline(never)]
+    pub(super) fn follow(&mut self) -> Result {
+        while let Some(number) = self.recall.waiting.pop() {
             let (index, place) = split(number);
+            self.numbers.prefetch_object(index, place + 2 * SOON);
             let mut is_met = self.mark(number) != 0;
             if !is_met && self.numbers.notes(index).has(place) {
                 let it = Object::at(self.numbers.address(number))?;
@@ -102,11 +101,8 @@ impl Scan {
             } else {
                 self.recall.unread.try_push(number)?;
             }
-            let Some(next) = self.recall.work.pop() else {
-                return Ok(());
-            };
-            number = next;
         }
+        Ok(())
     }
 
     /// The note of a part of an array whose elements cannot change: a signature of the addresses of its nodes, and their numbers.
@@ -135,7 +131,7 @@ impl Scan {
             return Ok(false);
         }
         self.recall.nodes += 1;
-        self.enter_by(|scan| numbers.try_for_each(|it| scan.follow(it)).map(|()| true))
+        self.enter_by(|scan| numbers.try_for_each(|it| scan.recall.waiting.insert(it)).map(|()| true))
     }
 
     /// The pieces of a long container.
@@ -205,22 +201,13 @@ impl Scan {
         self.visit_deep().map(|()| signature)
     }
 
-    fn recall_long(&mut self, it: Object, sort: Sort, mut note: LongNote) -> Result<(LongNote, Range<usize>)> {
+    fn recall_long(&mut self, it: Object, sort: Sort, note: LongNote) -> Result<(LongNote, Range<usize>)> {
         self.recall.nodes += 1;
-        // The order of the numbers is mostly that of the memory.
-        note.nodes.sort_unstable();
-        for (at, &number) in note.nodes.iter().enumerate() {
+        for &number in &note.nodes {
             if !self.numbers.was_given(number, note.stamp) {
                 return Err(Stop::Refused);
             }
-            if self.mark(number) == 0 {
-                if self.numbers.notes(split(number).0).has(split(number).1) {
-                    prefetch(note.nodes.get(at + 16).map_or(0, |it| self.numbers.address(*it)));
-                }
-                self.follow(number)?;
-            } else {
-                self.reference(number)?;
-            }
+            self.recall.waiting.insert(number)?;
         }
         note.outside
             .keys()
@@ -276,8 +263,7 @@ impl Scan {
         for referent in referents_of(note.referents) {
             match referent {
                 Referent::Node(number) if self.numbers.was_given(number, notes.stamp) => {
-                    prefetch(self.numbers.address(number));
-                    recall.work.try_push(number)?;
+                    recall.waiting.insert(number)?;
                 }
                 Referent::Node(_) => return Err(Stop::Refused),
                 Referent::Outside(address) if recall.outside.iter().rev().take(4).any(|it| *it == address) => {}
@@ -310,6 +296,7 @@ impl Scan {
 
     /// Reads the referents of recalled nodes. Each has to travel as it did, because its holder's signature says so.
     pub(super) fn read_referents(&mut self) -> Result {
+        self.follow()?;
         let mut unread = take(&mut self.recall.unread);
         unread.sort_unstable();
         unread.dedup();

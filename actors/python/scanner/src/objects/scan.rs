@@ -189,6 +189,12 @@ impl Scan {
         }
     }
 
+    #[inline(always)]
+    pub(super) fn prefetch_numbers(&self, items: Range<usize>) {
+        let items = self.reader.read[items].iter();
+        items.for_each(|it| self.numbers.prefetch(it.address()));
+    }
+
     /// The number of the node at this address, if this scan has met one.
     pub(super) fn met(&self, address: usize) -> Option<u32> {
         let number = self.numbers.near(address)?;
@@ -397,6 +403,10 @@ impl Scan {
         {
             return Ok(number);
         }
+        if known.is_none() && self.numbers.is_full() {
+            // The nodes that wait may lead to a block with room.
+            self.follow()?;
+        }
         let number = known.map_or_else(|| self.numbers.give(it.address()), Ok)?;
         self.numbers.correct(number, it.address());
         let (index, place) = split(number);
@@ -464,9 +474,7 @@ impl Scan {
             let Some(at) = rest.nth(count) else { break };
             if at >= fetched {
                 fetched = rest.end.min(at + BATCH);
-                self.reader.read[at + 1..fetched]
-                    .iter()
-                    .for_each(|it| self.numbers.prefetch(it.address()));
+                self.prefetch_numbers(at + 1..fetched);
             }
             let item = self.item(self.reader.read[at])?;
             draft.map_or(Ok(()), |_| self.note_item(self.reader.read[at], item))?;
