@@ -139,25 +139,23 @@ extern "C" fn nbos_objects_find(address: usize) -> i64 {
     calls::find(address).unwrap_or(-1)
 }
 
-/// A builtin function that is bound to a list of a function and a default. Calls that function for a node of the scan at hand.
+/// A builtin function that calls another one for some objects only, and gives `None` for all others.
+///
+/// It is bound to a list: that function, `None`, sorted addresses as `bytes`, the class `float` if not-a-number counts too, and whether the
+/// nodes of the scan at hand do.
 #[cfg_attr(not(test), unsafe(no_mangle))]
 #[cfg_attr(test, expect(dead_code, reason = "a test program has no interpreter to link to"))]
-extern "C" fn nbos_objects_if_met(bound: Object, it: Object) -> Option<Owned> {
-    match calls::find(it.address()) {
-        Some(found) if found % 2 == 1 => PyList_GetItem(bound, 0)?.call(it).ok(),
-        _ => PyList_GetItem(bound, 1).map(Object::hold),
-    }
-}
-
-/// As `nbos_objects_if_met`, for the objects at the sorted addresses in the list's third item, a `bytes`.
-#[cfg_attr(not(test), unsafe(no_mangle))]
-#[cfg_attr(test, expect(dead_code, reason = "a test program has no interpreter to link to"))]
-extern "C" fn nbos_objects_if_among(bound: Object, it: Object) -> Option<Owned> {
+extern "C" fn nbos_objects_only_for(bound: Object, it: Object) -> Option<Owned> {
     let addresses = PyList_GetItem(bound, 2)?.hold();
     let (addresses, _) = addresses.content().ok()?.as_chunks();
-    match addresses.binary_search_by_key(&it.address(), |it| usize::from_ne_bytes(*it)) {
-        Ok(_) => PyList_GetItem(bound, 0)?.call(it).ok(),
-        Err(_) => PyList_GetItem(bound, 1).map(Object::hold),
+    let is_among = addresses.binary_search_by_key(&it.address(), |it| usize::from_ne_bytes(*it));
+    let is_wanted = is_among.is_ok()
+        || PyList_GetItem(bound, 3)? == it.class() && it.float().is_nan()
+        || PyList_GetItem(bound, 4)?.integer() == Some(1) && calls::find(it.address()).is_some_and(|it| it % 2 == 1);
+    if is_wanted {
+        PyList_GetItem(bound, 0)?.call(it).ok()
+    } else {
+        PyList_GetItem(bound, 1).map(Object::hold)
     }
 }
 

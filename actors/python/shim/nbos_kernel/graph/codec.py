@@ -14,12 +14,12 @@ from typing import Any, TypeVar
 
 from nbos_kernel.graph.groups import is_class
 from nbos_kernel.graph.pickler import (
-    ByNamePickler,
     ClassPart,
     Orders,
     Persistent,
     StatePickler,
     StateUnpickler,
+    Substitutes,
     Variable,
 )
 from nbos_kernel.graph.salvage import Salvager
@@ -27,7 +27,7 @@ from nbos_kernel.graph.walk import Facts
 from nbos_kernel.internal.graph import destructors, overwrites
 from nbos_kernel.internal.graph.stale import passes
 from nbos_kernel.internal.kinds import class_data, dictionaries, parts
-from nbos_kernel.internal.objects import orders, positions, scanner
+from nbos_kernel.internal.objects import orders, positions
 from nbos_kernel.internal.objects.heap import Heap, Unsent
 from nbos_kernel.internal.objects.panics import as_errors
 from nbos_kernel.kinds import classes
@@ -115,15 +115,11 @@ class Codec:
         heap = None if context is None else context.heap
         if cuttings:
             instead = instead | {key: it for key, it in cuttings.items() if it.is_replaced}
-        pickler = (
-            ByNamePickler(sink, self.namespace, self.singletons, facts, instead)
-            if instead or facts.by_name
-            else StatePickler(sink, self.namespace, self.singletons, facts)
-        )
+        pickler = StatePickler(sink, self.namespace, self.singletons, facts)
+        if instead or facts.by_name or heap is not None:
+            pickler.persistent_id = Substitutes(self.namespace, facts, instead, heap).for_pickler()
         if heap is not None:
             heap.is_written = isinstance(heap, Unsent)
-            if type(pickler) is StatePickler:
-                pickler.persistent_id = scanner.if_met(heap.reference)
         pickler.cuttings, pickler.heap, pickler.whole_families = cuttings, heap, families or {}
         pickler.entries, pickler.made = ({}, {}) if context is None else (context.entries, context.made or {})
         pickler.name, pickler.classes, pickler.skeletons = name, set(of), skeletons

@@ -27,7 +27,7 @@ from nbos_kernel.graph.walk import Facts, Walker
 from nbos_kernel.internal.graph import overwrites
 from nbos_kernel.internal.kinds import additions, c_libraries, dictionaries, interned, protocol, queues, stamps, tls, unhooked  # noqa: F401 - the same
 from nbos_kernel.internal.kinds.identities import IDENTITIES, identity_of
-from nbos_kernel.internal.objects import exports, folding, layouts, orders
+from nbos_kernel.internal.objects import exports, folding, layouts, orders, scanner
 from nbos_kernel.internal.objects.heap import Heap
 from nbos_kernel.internal.objects.loading import fill_queue
 from nbos_kernel.internal.objects.scanner import Refused
@@ -62,7 +62,7 @@ if TYPE_CHECKING:
 
 _WHY_LENGTH = 200  # an exception's text goes into the log and on the cell's stderr
 # Most objects of a pickle have one of these classes, and none of them travels by name.
-UNNAMED = frozenset({str, int, bool, bytes, type(None)})
+_UNNAMED = frozenset({str, int, bool, bytes, type(None)})
 
 
 class Variable:
@@ -445,31 +445,37 @@ class _OfPlaceholder(Kind):
         return recipe.reduced() if recipe is not None else (rebuild.pinned, pickler.received(pin_of(placeholder)).travelling())
 
 
-class ByNamePickler(StatePickler):
-    """For the few groups in which an object of builtin type is not pickled as it is: one that travels by name (the namespace itself,
-    ``sys.path``), in segments, or as an address. Asking for every list and dict costs too much for the others."""
+class Substitutes:
+    """Gives the persistent ids of the objects of builtin type that are not pickled as they are: those that travel by name (the namespace
+    itself, ``sys.path``), in segments, in a heap, or as an address."""
 
-    def __init__(self, sink: Any, namespace: dict[str, Any], singletons: Singletons, facts: Facts, instead: dict[int, Any]) -> None:
+    def __init__(self, namespace: dict[str, Any], facts: Facts, instead: dict[int, Any], heap: Heap | None = None) -> None:
         """`instead` has the persistent ids, by the identities of the objects."""
-        super().__init__(sink, namespace, singletons, facts)
-        self._instead = instead
+        self._instead, self._heap, self._has_nans = instead, heap, facts.by_name
         self._nans: dict[int, float] = {}
         self._identities = IDENTITIES.objects(facts.identities, namespace)
 
-    def persistent_id(self, obj: Any) -> Any:
-        if (cls := type(obj)) in UNNAMED:
+    def for_pickler(self) -> Callable[[Any], Any]:
+        """A pickler asks about every object, and few have an id."""
+        if self._identities or not scanner.IS_LOADED:
+            return self.of
+        found: Callable[[Any], Any] = scanner.only_for(self.of, self._instead, nans=self._has_nans, nodes=self._heap is not None)
+        return found
+
+    def of(self, obj: Any) -> Any:
+        if (cls := type(obj)) in _UNNAMED:
             return Call(identity_of, self._identities[obj], str(obj)) if cls is int and obj in self._identities else None
-        if self.heap is not None and (node := self.heap.reference(obj)) is not None:
+        if self._heap is not None and (node := self._heap.reference(obj)) is not None:
             return node
         found = self._instead.get(id(obj))
-        if found is None and cls is float and obj != obj and self._facts.by_name:
+        if found is None and cls is float and obj != obj and self._has_nans:
             self._nans[id(obj)] = obj
             return f"nan:{list(self._nans).index(id(obj))}"
         return found
 
 
 class Persistent:
-    """Loads what `ByNamePickler` has left out."""
+    """Loads what `Substitutes` have stood for."""
 
     def __init__(self, named: dict[str, Any]) -> None:
         self._named = named

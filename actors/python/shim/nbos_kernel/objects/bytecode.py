@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import dis
+import re
 import sys
 from types import CodeType
 
 # Built-in functions that reach variables by a name that is data. As attributes (``model.eval()``) they mean nothing.
 BY_DATA = frozenset("globals locals vars eval exec __import__".split())
 _STORES = (dis.opmap["STORE_ATTR"], dis.opmap["DELETE_ATTR"])
+_STORE = re.compile(b"[%s]" % re.escape(bytes(_STORES)))
 # The operations on variables, each with the number of flags in its argument.
 _ON_VARIABLES = {it: 0 for it in dis.hasname if "NAME" in dis.opname[it] or "GLOBAL" in dis.opname[it]}
 _ON_VARIABLES[dis.opmap["LOAD_GLOBAL"]] = int(sys.version_info >= (3, 11))
@@ -43,9 +45,11 @@ def _loaded_as_globals(code: CodeType) -> set[str]:
 
 def code_stores(code: CodeType, into: set[str]) -> None:
     """The names of attributes that a code object sets or deletes."""
-    operations = code.co_code[::2]
-    if operations.find(_STORES[0]) >= 0 or operations.find(_STORES[1]) >= 0:
+    names, steps = code.co_names, code.co_code
+    if len(names) > 256:  # an argument takes more than one byte
         into.update(i.argval for i in dis.get_instructions(code) if i.opcode in _STORES)
+    else:
+        into.update(names[steps[2 * it.start() + 1]] for it in _STORE.finditer(steps[::2]))
     for const in code.co_consts:
         if isinstance(const, CodeType):
             code_stores(const, into)

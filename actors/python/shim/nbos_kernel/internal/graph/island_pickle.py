@@ -12,7 +12,7 @@ from types import BuiltinMethodType, CodeType, MethodType, ModuleType
 from typing import Any
 
 from nbos_kernel.graph.codec import Codec
-from nbos_kernel.graph.pickler import UNNAMED, ByNamePickler, Orders, StatePickler
+from nbos_kernel.graph.pickler import Orders, StatePickler, Substitutes
 from nbos_kernel.internal.graph.facts import Facts
 from nbos_kernel.internal.kinds import dictionaries
 from nbos_kernel.internal.objects import by_class, orders, scanner
@@ -95,13 +95,16 @@ def _pickler(
             numbers[id(obj)] = (len(numbers),)
         return numbers[id(obj)]
 
-    if facts.by_name:
-        name = ByNamePickler(sink, codec.namespace, codec.singletons, facts, codec.by_name).persistent_id
-        pickler.persistent_id = lambda it: number(it) if id(it) in wanted else None if type(it) in UNNAMED else name(it)
-    elif len(wanted) > _MOST_SORTED:
-        pickler.persistent_id = lambda it: number(it) if id(it) in wanted else None
-    elif wanted:
-        pickler.persistent_id = scanner.if_among(wanted, number)
+    named = codec.by_name if facts.by_name else {}
+    name = Substitutes(codec.namespace, facts, named).for_pickler() if facts.by_name else lambda _: None
+
+    def identify(obj: Any) -> Any:
+        return number(obj) if id(obj) in wanted else name(obj)
+
+    if len(wanted) > _MOST_SORTED or facts.identities:
+        pickler.persistent_id = identify
+    elif wanted or facts.by_name:
+        pickler.persistent_id = scanner.only_for(identify, [*wanted, *named], nans=facts.by_name)
     return pickler, numbers
 
 

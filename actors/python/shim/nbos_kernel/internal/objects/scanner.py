@@ -21,9 +21,9 @@ if LIBRARY is not None:
     _find: Callable[[int], int] = ctypes.PYFUNCTYPE(ctypes.c_int64, ctypes.c_size_t)(("nbos_objects_find", LIBRARY))
     # A `PyMethodDef` has a name, a function, its flags (`METH_O`) and a docstring.
     _NAME = ctypes.create_string_buffer(b"scanner")
-    _IF_MET, _IF_AMONG, _FOLD = (
+    _ONLY_FOR, _FOLD = (
         (ctypes.c_void_p * 4)(ctypes.addressof(_NAME), ctypes.cast(it, ctypes.c_void_p), 8, None)
-        for it in (LIBRARY.nbos_objects_if_met, LIBRARY.nbos_objects_if_among, LIBRARY.nbos_objects_fold)
+        for it in (LIBRARY.nbos_objects_only_for, LIBRARY.nbos_objects_fold)
     )
     _bind = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.c_void_p, ctypes.py_object, ctypes.c_void_p)(("PyCFunction_NewEx", ctypes.pythonapi))
     # This takes an instance of a class that `folding.folds`, and gives it back.
@@ -49,14 +49,11 @@ def met(address: int) -> int | None:
     return found >> 1 if found > 0 and found & 1 else None
 
 
-def if_met(function: Callable[[Any], Any]) -> Any:
-    """The same function for the objects that the scan at hand has met. For all others it gives None, at the speed of compiled code."""
-    return _bind(_IF_MET, [function, None], None)
-
-
-def if_among(addresses: Collection[int], function: Callable[[Any], Any]) -> Any:
-    """As `if_met`, for the objects at these addresses."""
-    return _bind(_IF_AMONG, [function, None, struct.pack(f"{len(addresses)}P", *sorted(addresses))], None)
+def only_for(function: Callable[[Any], Any], addresses: Collection[int], *, nans: bool = False, nodes: bool = False) -> Any:
+    """The same function for the objects at these addresses, and on request for not-a-number and the nodes that the scan at hand has met.
+    For all others it gives None, at the speed of compiled code."""
+    listed = struct.pack(f"{len(addresses)}P", *sorted(addresses))
+    return _bind(_ONLY_FOR, [function, None, listed, float if nans else None, nodes], None)
 
 
 def token_at(address: int) -> int:
