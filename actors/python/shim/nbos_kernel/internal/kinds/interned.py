@@ -1,22 +1,27 @@
 """Objects that a library's factory hands out again while they live, from a ``WeakValueDictionary``.
 
 The copy takes the original's place in that table, because identity can matter: Python subtracts two times by the wall clock only if
-they have the very same zone.
+they have the very same zone. A library may also take the next free id from such a table.
 """
 
 from __future__ import annotations
 
+import functools
 import sys
 import weakref
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
 from nbos_kernel.kinds.pickle_hooks import set_whole
 from nbos_kernel.objects import rebuild
-from nbos_kernel.objects.classify import ATOMS
+from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.settings import holders
 from nbos_kernel.stored import stored
+
+# A larger number may be an address, a hash or a thread of one process.
+_LARGEST = 10**9
 
 
 def with_entry(obj: Any, reduced: Any, made: dict[Any, Any]) -> Any:
@@ -24,26 +29,42 @@ def with_entry(obj: Any, reduced: Any, made: dict[Any, Any]) -> Any:
     keys = [it.key for it in weakref.getweakrefs(obj) if type(it) is weakref.KeyedRef and _is_name(it.key)]
     if not keys or type(reduced) is not tuple or reduced[0] is rebuild.pinned or not library_of(obj) or rebuild.Context.has_older_nodes:
         return reduced
-    entries = [(path, key) for path, table in _tables(type(obj).__module__, made) for key in keys if table.get(key) is obj]
+    home = type(obj).__module__
+    tables = {id(table): (path, table) for path, table in _tables(home, made)}
+    if sum(table.get(key) is obj for _, table in tables.values() for key in keys) < len(keys):
+        tables = {id(it()): (path, it()) for path, it in _of_package(home.partition(".")[0], len(sys.modules)) if it() is not None} | tables
+    entries = [(path, key) for path, table in tables.values() for key in keys if table.get(key) is obj]
     make, arguments, state, items, pairs, fill = (*reduced, None, None, None, None)[:6]
     return (make, arguments, (fill, state, entries), items, pairs, enter) if entries else reduced
 
 
 def _is_name(key: Any) -> bool:
-    """A number may be an address or a count of one process."""
+    if type(key) is int or is_a(key, getattr(sys.modules.get("numpy"), "integer", int)) and type(key).__module__ == "numpy":
+        return abs(int(key)) < _LARGEST
     return type(key) is str or (type(key) is tuple and str in map(type, key) and ATOMS.issuperset(map(type, key)))
 
 
 def _tables(module: str, made: dict[Any, Any]) -> list[tuple[holders.Path, Any]]:
     """The weak tables of a module and of the packages above it, also those in their classes and objects."""
     if (_tables, module) not in made:
-        found = made[_tables, module] = _tables(module.rpartition(".")[0], made) if "." in module else []
-        for name, value in list(holders.attributes(sys.modules.get(module)).items()):
-            if weakref.WeakValueDictionary in map(type, (value, *holders.attributes(value).values())):
-                path = holders.below((module, ()), holders.ATTRIBUTE, name)
-                places = [(holders.below(path, holders.ATTRIBUTE, key), it) for key, it in list(holders.attributes(value).items())]
-                found += [it for it in ((path, value), *places) if type(it[1]) is weakref.WeakValueDictionary]
+        above = _tables(module.rpartition(".")[0], made) if "." in module else []
+        made[_tables, module] = [*above, *_in_module(module)]
     return list(made[_tables, module])
+
+
+@functools.lru_cache(maxsize=64)
+def _of_package(package: str, _modules: int) -> list[tuple[holders.Path, Any]]:
+    """Weak references to all its weak tables. The search is too slow for each capture, so it is repeated only after an import."""
+    homes = [it for it in list(sys.modules) if type(it) is str and it.partition(".")[0] == package]
+    return [(path, weakref.ref(table)) for home in sorted(homes, reverse=True) for path, table in _in_module(home)]
+
+
+def _in_module(module: str) -> Iterator[tuple[holders.Path, Any]]:
+    for name, value in list(holders.attributes(sys.modules.get(module)).items()):
+        if weakref.WeakValueDictionary in map(type, (value, *holders.attributes(value).values())):
+            path = holders.below((module, ()), holders.ATTRIBUTE, name)
+            places = [(holders.below(path, holders.ATTRIBUTE, key), it) for key, it in list(holders.attributes(value).items())]
+            yield from (it for it in ((path, value), *places) if type(it[1]) is weakref.WeakValueDictionary)
 
 
 @stored("rebuild.enter")

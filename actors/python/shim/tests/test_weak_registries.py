@@ -1,0 +1,37 @@
+"""A library's object keeps its entry in a table with weak values."""
+
+import pytest
+from beside import CRASH, MOVE, check_beside_plain, with_library
+
+THING = """
+from lib.base.ids import register
+class Thing:
+    def __init__(self): self.number = register(self)
+"""
+IDS = """
+import weakref, numpy
+ALIVE = weakref.WeakValueDictionary()
+def register(it):
+    number = max(map(int, ALIVE), default=0) + 1
+    ALIVE[KEY] = it
+    return number
+def find(number): return ALIVE.get(KEY)
+"""
+
+
+@pytest.mark.parametrize("key", ["number", "numpy.int64(number)", "str(number)"])
+def test_the_next_id_follows_those_in_a_table_of_another_module(tmp_path, key):
+    importing = with_library(tmp_path, "")
+    (tmp_path / "site-packages/lib.py").unlink()
+    (package := tmp_path / "site-packages/lib").joinpath("base").mkdir(parents=True)
+    sources = {"__init__": "from lib.things import Thing", "things": THING, "base/__init__": "", "base/ids": IDS.replace("KEY", key)}
+    for name, source in sources.items():
+        (package / f"{name}.py").write_text(source)
+    ask = "made.append(lib.Thing()); print(made[-1].number, lib.base.ids.find(first.number) is first)"
+    check_beside_plain([importing, "first, made = lib.Thing(), [lib.Thing()]", MOVE, ask, MOVE, ask, CRASH, ask])
+
+
+def test_an_address_is_no_key_in_another_process(tmp_path):
+    source = "import weakref\nALIVE = weakref.WeakValueDictionary()\nclass Thing:\n    def __init__(self): ALIVE[id(self) + 1] = self"
+    ask = "print(all(key == id(it) + 1 for key, it in lib.ALIVE.items()))"
+    check_beside_plain([with_library(tmp_path, source), "thing = lib.Thing()", MOVE, "thing.used = True", ask])
