@@ -221,3 +221,10 @@ def status(): return Manager.current.name, Manager.current.sent, len(Manager.eve
 def test_the_current_entry_of_a_registry_travels_with_it(tmp_path, table, enter):
     start = with_library(tmp_path, CURRENT.replace("TABLE", table).replace("ENTER", enter))
     check_beside_plain([start, "lib.connect('a')", MOVE, "lib.send(1)", MOVE, "lib.send(2)", CRASH, "lib.status()"])
+
+
+def test_the_garbage_collector_does_not_see_the_census(tmp_path):
+    source = "class Entry:\n    def __init__(self): self.parts = []\nENTRIES = {str(n): Entry() for n in range(500)}"
+    holders = "sum(type(it) is dict and it.keys() == lib.ENTRIES.keys() for it in gc.get_referrers(lib.ENTRIES['7']))"
+    edit = "lib.ENTRIES['7'].parts.append(1); gc.collect();"
+    check_beside_plain([with_library(tmp_path, source), "import gc", f"print({holders})", edit, MOVE, "print(lib.ENTRIES['7'].parts)"])

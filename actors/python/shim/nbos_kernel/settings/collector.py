@@ -6,12 +6,14 @@ And each runs what the notebook gave the collector to call, which may change var
 
 from __future__ import annotations
 
+import ctypes
 import gc
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
 # While it is held off: whether it is to be on afterwards.
 _after: bool | None = None
+_untrack = ctypes.PYFUNCTYPE(None, ctypes.py_object)(("PyObject_GC_UnTrack", ctypes.pythonapi))
 
 
 def is_on() -> bool:
@@ -27,6 +29,12 @@ def switch(on: bool) -> None:
         gc.enable()
     else:
         gc.disable()
+
+
+def hide(objects: Iterable[object]) -> None:
+    """These are our own, and in no cycle. Many lasting objects would bring the next full collection nearer, and make each one longer."""
+    for it in filter(gc.is_tracked, objects):
+        _untrack(it)
 
 
 @contextmanager

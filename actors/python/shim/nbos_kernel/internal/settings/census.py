@@ -405,7 +405,10 @@ def _differences(row: Row) -> Iterator[Change]:
 
 
 def _sign_new(block: _Block) -> None:
-    block.lives += [row.live for row in block.rows[len(block.lives) :]]
+    new = block.rows[len(block.lives) :]
+    pairs = [row.live for row in new if row.how == ATTRIBUTE and type(row.live) is tuple]
+    collector.hide((*new, *[row.copy for row in new], *pairs))
+    block.lives += [row.live for row in new]
     block.signatures += _sign(block.lives[len(block.signatures) // 8 :])
 
 
