@@ -35,3 +35,9 @@ def test_an_address_is_no_key_in_another_process(tmp_path):
     source = "import weakref\nALIVE = weakref.WeakValueDictionary()\nclass Thing:\n    def __init__(self): ALIVE[id(self) + 1] = self"
     ask = "print(all(key == id(it) + 1 for key, it in lib.ALIVE.items()))"
     check_beside_plain([with_library(tmp_path, source), "thing = lib.Thing()", MOVE, "thing.used = True", ask])
+
+
+def test_an_object_is_found_again_by_a_pair_of_numbers(tmp_path):
+    source = "import weakref\nALL = weakref.WeakValueDictionary()\nclass Point: pass\ndef at(x, y): return ALL.setdefault((x, y), Point())"
+    ask = "print(lib.at(1, 2) is point)"
+    check_beside_plain([with_library(tmp_path, source), "point = lib.at(1, 2)", MOVE, ask, CRASH, ask])

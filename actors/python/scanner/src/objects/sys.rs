@@ -141,7 +141,7 @@ extern "C" fn nbos_objects_find(address: usize) -> i64 {
 
 /// A builtin function that calls another one for some objects only, and gives `None` for all others.
 ///
-/// It is bound to a list: that function, `None`, sorted addresses as `bytes`, the class `float` if not-a-number counts too, and whether the
+/// The list `bound` has that function, `None`, sorted addresses as `bytes`, the class `float` if not-a-number counts too, and whether the
 /// nodes of the scan at hand do.
 #[cfg_attr(not(test), unsafe(no_mangle))]
 #[cfg_attr(test, expect(dead_code, reason = "a test program has no interpreter to link to"))]

@@ -41,7 +41,9 @@ def with_entry(obj: Any, reduced: Any, made: dict[Any, Any]) -> Any:
 def _is_name(key: Any) -> bool:
     if type(key) is int or is_a(key, getattr(sys.modules.get("numpy"), "integer", int)) and type(key).__module__ == "numpy":
         return abs(int(key)) < _LARGEST
-    return type(key) is str or (type(key) is tuple and str in map(type, key) and ATOMS.issuperset(map(type, key)))
+    if type(key) is tuple:
+        return (str in map(type, key) and ATOMS.issuperset(map(type, key))) or all(map(_is_name, key))
+    return type(key) is str
 
 
 def _tables(module: str, made: dict[Any, Any]) -> list[tuple[holders.Path, Any]]:
