@@ -144,8 +144,8 @@ impl Costs {
             warm_start_us: 45 * MS,
             cold_start_us: 1_144 * MS,
             // state.md: 185 MB at the speed of a large step.
-            load_us: 661 * MS,
-            save_us: 661 * MS,
+            load_us: 378 * MS,
+            save_us: 378 * MS,
             // The smaller of the usual sizes of a host with eight GPUs.
             host_memory: 1_024,
             ..Self::documented()
