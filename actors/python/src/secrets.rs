@@ -8,7 +8,7 @@ use std::ffi::{OsStr, OsString};
 const OWN: &str = "NBOS_";
 
 /// Variables of this system that are meant for user code.
-const FOR_CELLS: [&str; 3] = ["NBOS_CHECK", "NBOS_GPUS", "NBOS_SCANNER"];
+const FOR_CELLS: [&str; 4] = ["NBOS_CHECK", "NBOS_GENERATORS", "NBOS_GPUS", "NBOS_SCANNER"];
 
 /// Secrets that the node's store of cold copies reads from its environment, and where it finds more of them.
 const STORE: [&str; 9] = [

@@ -1,4 +1,4 @@
-"""Generators of libraries go on in another process."""
+"""Generators go on in another process: those of libraries always, and the user's if they ask for it."""
 
 import gc
 import itertools
@@ -133,6 +133,58 @@ def test_other_byte_code_costs_only_the_generator(tmp_path):
         session.hand_over()
         assert session.run("rows") == "[1, 2]"
         assert "another version of Python" in session.attempt("next(twos)").evalue
+
+
+OWN = """
+import numpy as np
+count, rows = 0, [{'n': n} for n in range(5000)]
+def counted():
+    global count
+    for row in rows:
+        count += 1; row['n'] += 10; np.set_printoptions(precision=count)
+        yield row
+def leaves(tree):
+    for it in tree:
+        yield from leaves(it) if type(it) is list else [it]
+class Base:
+    def __iter__(self):
+        yield from range(9)
+class Scaled(Base):
+    factor = 1
+    def __iter__(self):
+        for it in super().__iter__():
+            yield it * self.factor, type(self) is Scaled
+open('helper.py', 'w').write('total = 0\\ndef sums():\\n global total\\n while True:\\n  total += 1; yield total')
+its = [counted(), leaves([[1, [2, 3]], [[4], 5], 6]), iter(Scaled()), (count * it for it in range(9)), __import__('helper').sums()]
+del counted
+"""
+
+
+@pytest.mark.parametrize("each", ["[next(it) for it in its]", "[*map(next, its)]"])
+def test_the_users_generators_travel_with_their_globals_on_request(each):
+    look = "count, rows[:4], np.array([1 / 3]), __import__('helper').total"
+    steps = each_elsewhere("Scaled.factor += 1; " + each, each, each, look, each, look)
+    check_beside_plain([OWN, each, *steps], NBOS_GENERATORS="copy")
+
+
+def test_a_notebook_can_ask_for_copies_of_its_generators_and_take_that_back():
+    with moving() as session:
+        session.run("squares = (it * it for it in range(9)); next(squares)")
+        assert session.pinned() == ["squares"]
+        session.run("%env NBOS_GENERATORS=copy", "next(squares)")
+        assert session.pinned() == []
+        session.crash()
+        assert session.run("next(squares)") == "4" and session.pinned() == []
+        assert session.run("%env NBOS_GENERATORS=pin", "next(squares)") == "9" and session.pinned() == ["squares"]
+
+
+def test_the_users_generator_stays_if_its_end_runs_code():
+    with moving(NBOS_GENERATORS="copy") as session:
+        session.run("def lines():\n    with open('a', 'w') as file:\n        yield 1; file.write('x'); yield 2\nit = lines(); next(it)")
+        assert session.pinned() == ["it"]
+        session.move()
+        session.move()
+        assert session.run("list(it), open('a').read()") == "([2], 'x')"
 
 
 def block(draw, depth):

@@ -55,8 +55,7 @@ class Suspended(Kind):
         code_names(code := getattr(generator, _prefix(generator) + "_code"), walker.found.reads)
         code_variables(code, walker.found.variables)
         if (copied := generators.frame_of(generator)) is not None:
-            walker.calls(generator.gi_frame.f_globals["__name__"], generator.gi_code.co_name)
-            return walker.push(*walker.keep(copied.variables), *copied.stack)
+            return generators.walk(walker, generator, copied)
         frame = _frame(generator)
         walker.push(*gc.get_referents(generator), *(() if frame is None else dict(frame.f_locals).values()))
 
