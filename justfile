@@ -34,7 +34,7 @@ scenarios filter="":
 
 # a checkpoint, a file of 1 GB and a million files on hosts with disks of their own; needs root
 files:
-    .ci/python --version
+    .ci/python --environments
     cargo build --release -p nbos
     cargo test --release -p nbos-integration --test scenarios files_at_full_size -- --ignored --nocapture
 
@@ -148,13 +148,13 @@ bench-idle:
 
 # measures a training of ResNet-18 with save points, whose host is killed, in a release build, eight minutes; writes docs/internals/results/save-points.md
 bench-save-points:
-    .ci/python --version
+    .ci/python --environments
     cargo build --release -p nbos
     cargo bench -p nbos-integration --bench save_points
 
 # measures undo, forks and listings beside Kishu, in a release build, three minutes; writes docs/internals/results/history.md
 bench-history:
-    .ci/python --version
+    .ci/python --environments
     python3 -m venv target/python-history
     target/python-history/bin/pip install --quiet numpy psutil websocket-client
     -target/python-history/bin/pip install --quiet kishu==0.3.4
@@ -180,7 +180,7 @@ bench-scheduling trace:
 
 # every sequence of the corpus on real clusters, in every way: half an hour and more
 corpus filter="":
-    .ci/python -q
+    .ci/python --environments
     cargo build -p nbos
     NBOS_CORPUS_ALL=1 NBOS_CORPUS={{filter}} cargo test -p nbos-integration --test scenarios corpus::moves:: -- --nocapture --test-threads=1
 
