@@ -58,7 +58,7 @@ impl Scene {
                 let mut applied = journal.commands();
                 // A command whose leader changed may be in the log twice.
                 applied.dedup();
-                applied == self.acknowledged && group.replica.past.is_whole() && group.trouble().is_none()
+                applied == self.acknowledged && group.counts()
             };
             eventually(&format!("replica {node} is sound"), is_sound).await;
         }

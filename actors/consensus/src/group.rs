@@ -92,6 +92,12 @@ impl Group {
         self.replica.trouble.borrow().clone()
     }
 
+    /// Whether this replica can be part of a majority. A founder on a new node cannot until the others have said that it has forgotten
+    /// nothing, and that wait is no [`Self::trouble`] in its first seconds.
+    pub fn counts(&self) -> bool {
+        self.replica.past.is_whole() && self.trouble().is_none()
+    }
+
     /// Shows the replica's trouble at `path` of the tree while it lasts. Ends only with a trouble that the caller has to act on: after
     /// NB0318 it starts the replica anew, with all that follows its state; after NB0127 it ends the node.
     pub fn attend(&self, tree: Tree, path: String) -> impl Future<Output = Error> + use<> {

@@ -80,6 +80,26 @@ async fn a_replica_of_a_group_at_rest_learns_its_log_again() {
     assert_eq!(replicas[lost].1.commands(), [command(0)]);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_founder_on_a_new_node_counts_only_when_all_others_have_answered() {
+    let mut cluster = Cluster::start(3).await;
+    let id = GroupId::new("g").unwrap();
+    let (first, _) = cluster.found(&id, 1, options()).await;
+    let second = cluster.found(&id, 2, options()).await;
+    first.propose(command(0), LONG).await.unwrap();
+    drop(second);
+    cluster.kill(2).await;
+    let (late, _) = cluster.found(&id, 3, options()).await;
+    assert!(first.propose(command(1), Duration::from_secs(1)).await.is_err());
+    assert!(first.counts() && !late.counts());
+
+    cluster.boot(2).await;
+    let _second = cluster.found(&id, 2, options()).await;
+    tokio::time::timeout(LONG, late.replica.past.whole()).await.unwrap();
+    late.propose(command(2), LONG).await.unwrap();
+    assert!(late.counts());
+}
+
 /// A replica that lags and a replica that lost its log are a majority, and neither has the entry that the group acknowledged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_lost_its_disk_does_not_help_to_forget() {

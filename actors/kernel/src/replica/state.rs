@@ -347,7 +347,7 @@ impl State {
 
     fn info(&self) -> ReplicaInfo {
         let (mut info, group, chunks) = (self.core.info(), &self.log.group, &self.storage.chunks);
-        if info.role == Role::Standby && group.trouble().is_some() {
+        if info.role == Role::Standby && !group.counts() {
             info.role = Role::Joining;
         }
         info.connections = self.clients.outbox.connections();
