@@ -74,6 +74,8 @@ enum Origin<'a> {
     /// The group adds it.
     Added,
     Founder(&'a Voters),
+    /// A founder of a group that has begun after this process.
+    NewFounder(&'a Voters),
     /// A founder of a group that must have exactly these members.
     Fixed(&'a Voters),
 }
@@ -176,6 +178,20 @@ impl Groups {
             .await
     }
 
+    /// As [`Self::found`], for a group that the caller knows to have begun after this process. The replica cannot have had a log on a
+    /// lost disk, so it votes without asking the others first.
+    pub async fn found_new(
+        &self,
+        group: GroupId,
+        replica: ReplicaId,
+        founders: &BTreeMap<ReplicaId, NodeName>,
+        machine: Box<dyn StateMachine>,
+        options: GroupOptions,
+    ) -> Result<Group, Error> {
+        self.run((group, replica), Origin::NewFounder(founders), machine, options)
+            .await
+    }
+
     /// As [`Self::found`], for a group of the control nodes with the members of `cluster.toml`. Such a group is new only if all its members say
     /// so. A replica that learns from another one that the group has other members is in trouble with NB0127.
     pub async fn found_fixed(
@@ -250,7 +266,7 @@ impl Groups {
         let (group, replica) = owner.clone();
         let (founders, fixed) = match origin {
             Origin::Added => (None, None),
-            Origin::Founder(founders) => (Some(founders), None),
+            Origin::Founder(founders) | Origin::NewFounder(founders) => (Some(founders), None),
             Origin::Fixed(members) => (Some(members), Some(members.clone())),
         };
         if founders.is_some_and(|founders| !founders.contains_key(&replica)) {
@@ -271,7 +287,8 @@ impl Groups {
         };
         let age = age.map_err(|why| Error::LogFailed { why })?;
         let mark = Mark::new(&self.inner.snapshots, &owner);
-        let past = Past::of(log.store(&owner), log.is_young(), mark, fixed).await;
+        let may_be_lost = log.is_young() && !matches!(origin, Origin::NewFounder(_));
+        let past = Past::of(log.store(&owner), may_be_lost, mark, fixed).await;
         let past = past.map_err(|error| Error::LogFailed { why: error.to_string() })?;
         let began_with = log.store(&owner).read_committed().await.unwrap_or_default();
         let file = SnapshotFile::new(&self.inner.snapshots, &owner);

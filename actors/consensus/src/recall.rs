@@ -49,11 +49,11 @@ pub(crate) struct Past {
 }
 
 impl Past {
-    /// Reads the replica's past from its log. An empty log may have been lost if the node's whole log is new. In a group of `fixed`
-    /// members it may also be that of a node that was made a member by mistake.
-    pub(crate) async fn of(mut store: Store, young: bool, mark: Mark, fixed: Option<Voters>) -> io::Result<Self> {
+    /// Reads the replica's past from its log. An empty log `may_be_lost` if the node's whole log is newer than the group. In a group of
+    /// `fixed` members it may also be that of a node that was made a member by mistake.
+    pub(crate) async fn of(mut store: Store, may_be_lost: bool, mark: Mark, fixed: Option<Voters>) -> io::Result<Self> {
         let loss = mark.read()?;
-        let recovery = if loss.is_some() || ((young || fixed.is_some()) && is_blank(&mut store).await?) {
+        let recovery = if loss.is_some() || ((may_be_lost || fixed.is_some()) && is_blank(&mut store).await?) {
             Recovery::Asking
         } else {
             Recovery::Done

@@ -21,7 +21,7 @@ use nbos_supervision::{BackOff, ChildSpec, Restart, SpawnTask, Status, Superviso
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
 
 use crate::garbage::{Collection, Source, collect};
-use crate::plan::{self, Change, Running, plan};
+use crate::plan::{self, Change, Inherited, Running, plan};
 use crate::stand_in::Hibernating;
 
 /// A replica answers at once or is hung.
@@ -59,6 +59,7 @@ pub struct State {
     arguments: Arguments,
     myself: ActorRef<Message>,
     running: Running,
+    inherited: Inherited,
     /// Those of `running` that have no actors.
     hibernating: BTreeMap<KernelId, Hibernating>,
     /// The kernel after which each replica's directory is named, if the host makes one.
@@ -120,6 +121,7 @@ impl Actor for Host {
             arguments,
             myself,
             running: Running::new(),
+            inherited: Inherited::default(),
             hibernating: BTreeMap::new(),
             directories: BTreeMap::new(),
             specs: BTreeMap::new(),
@@ -174,6 +176,8 @@ impl State {
             // Nothing is known yet: that no kernel is placed here would be a guess.
             return;
         }
+        let mesh = &self.arguments.services.mesh;
+        self.inherited.note(&view, mesh.local(), mesh.incarnation().0);
         self.follow_renames(&view);
         let mut failed = false;
         for kernel in std::mem::take(&mut self.not_started)
@@ -301,11 +305,13 @@ impl State {
         let path = self.path_of(kernel);
         services.sleepers.forget_summary(kernel, replica);
         tree.forget(&path);
+        let is_new = !self.inherited.may_have(kernel);
         let spec = ChildSpec::new(name, "replica", Restart::Permanent, move |supervisor| {
             // Other replicas may have moved since the first start, and the host tells each change only once.
             let view = control.view();
             let record = view.kernels.get(&kernel);
             let identity = record.map_or_else(|| identity.clone(), |record| plan::identity(&view, record, replica));
+            let identity = Assignment { is_new, ..identity };
             start_replica(identity, services.clone(), tree.clone(), path.clone(), supervisor)
         });
         match self.arguments.replicas.add(spec).await {

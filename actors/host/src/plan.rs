@@ -1,6 +1,6 @@
 //! What a host should run, by the control state. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use nbos_control::{ControlState, KernelRecord, Placement};
 use nbos_kernel::internal::Assignment;
@@ -25,6 +25,23 @@ pub(crate) enum Change {
 
 /// What runs here: replica and membership by kernel.
 pub(crate) type Running = BTreeMap<KernelId, (u64, Membership)>;
+
+/// The kernels of which an earlier process of this host may have had a replica.
+#[derive(Default)]
+pub(crate) struct Inherited(Option<BTreeSet<KernelId>>);
+
+impl Inherited {
+    /// Looks at a control state. Only a state that names this process is sure to have every kernel from before its start.
+    pub(crate) fn note(&mut self, state: &ControlState, host: &NodeName, incarnation: u64) {
+        if self.0.is_none() && state.hosts.get(host).is_some_and(|it| it.incarnation == incarnation) {
+            self.0 = Some(state.kernels.keys().copied().collect());
+        }
+    }
+
+    pub(crate) fn may_have(&self, kernel: KernelId) -> bool {
+        self.0.as_ref().is_none_or(|kernels| kernels.contains(&kernel))
+    }
+}
 
 /// The changes that make `running` what `state` wants on `host`: stops first.
 pub(crate) fn plan(state: &ControlState, host: &NodeName, running: &Running) -> Vec<Change> {
@@ -69,6 +86,7 @@ pub(crate) fn identity(state: &ControlState, record: &KernelRecord, replica: u64
         spec: (*state.spec_of(record)).clone(),
         membership: record.membership(),
         founders: founders(record),
+        is_new: false,
     }
 }
 
@@ -112,6 +130,31 @@ mod tests {
     use nbos_protocol::KernelSpec;
 
     use super::*;
+
+    #[test]
+    fn a_kernel_is_new_only_after_a_state_that_names_this_process() {
+        let host = NodeName::from("h1");
+        let (mut state, mut inherited) = (ControlState::default(), Inherited::default());
+        let mut kernels = Vec::new();
+        // The first state is from before the start, as a control node that lags would send it.
+        for incarnation in [1, 2, 2] {
+            state.apply(Command::RegisterHost {
+                host: host.clone(),
+                incarnation,
+                gpus: 0,
+            });
+            let id = KernelId::random();
+            state.apply(Command::CreateKernel {
+                id,
+                spec: KernelSpec::default(),
+                hosts: vec![host.clone()],
+                at_us: 0,
+            });
+            inherited.note(&state, &host, 2);
+            kernels.push(inherited.may_have(id));
+        }
+        assert_eq!(kernels, [true, true, false]);
+    }
 
     #[test]
     fn follows_the_control_state() {

@@ -36,6 +36,7 @@ pub fn spawn(
         spec: (&identity.spec).into(),
         membership: identity.membership,
         founders: identity.founders,
+        is_new: false,
     };
     start_replica(assignment, services, tree, path, supervisor)
 }

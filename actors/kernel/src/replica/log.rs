@@ -97,6 +97,7 @@ impl Log {
         let (founders, options): (BTreeMap<_, _>, _) = (by_replica(&identity.founders), GroupOptions::kernel());
         let group = match founders.contains_key(&replica) {
             // Users begin with the first of them.
+            true if identity.is_new => groups.found_new(id, replica, &founders, machine, options).await,
             true => groups.found(id, replica, &founders, machine, options).await,
             false => groups.start(id, replica, machine, options).await,
         };

@@ -79,4 +79,6 @@ pub struct Assignment {
     pub membership: Membership,
     /// Members of the group at its birth; a replica among them may form it.
     pub founders: Vec<Member>,
+    /// Whether the kernel is known to have been created after this process began.
+    pub is_new: bool,
 }

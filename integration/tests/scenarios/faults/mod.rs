@@ -3,6 +3,7 @@
 mod campaign;
 mod damage;
 mod failover;
+mod founding;
 mod networks;
 mod restart;
 mod returning_hosts;
