@@ -48,3 +48,14 @@ def test_a_structure_that_points_to_its_own_kind_is_pinned():
 def test_the_functions_of_ctypes_itself_travel_by_name():
     use = "text = create_string_buffer(3); memset(text, 65, 2); memmove(text, b'b', 1); text.value"
     check_beside_plain(["from ctypes import *", MOVE, use, CRASH, use])
+
+
+def test_numbers_keep_their_byte_order():
+    making = """
+import ctypes as c, numpy as np
+class Head(c.BigEndianStructure): _fields_ = [('kind', c.c_uint16), ('sizes', c.c_int32 * 2), ('flags', c.c_uint16, 3)]
+class Packet(c.BigEndianStructure): _pack_, _fields_ = 1, [('head', Head), ('weight', c.c_float)]
+packet, one, two = Packet(Head(1, (2, 3), 4), 5), c.c_int.__ctype_be__(1), np.ctypeslib.as_ctypes(np.ones(2, '>f8'))
+"""
+    shown = "print(bytes(packet), bytes(Head(7)), packet.head.sizes[:], packet.head.flags, packet.weight, one.value, two[:])"
+    check_beside_plain([making, CRASH, shown, "packet.head.kind += 1", MOVE, shown, "type(one) is c.c_int.__ctype_be__"])

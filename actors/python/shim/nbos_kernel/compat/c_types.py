@@ -4,18 +4,27 @@ from __future__ import annotations
 
 import ctypes
 import functools
+import sys
 from typing import Any
 
 from nbos_kernel.stored import stored
 
 _CALLBACK: Any = ctypes.CFUNCTYPE(None)
+# The class of a number has these attributes for its two byte orders.
+_NATIVE, _SWAPPED = ("__ctype_le__", "__ctype_be__")[:: 1 if sys.byteorder == "little" else -1]
+
+
+def is_its_metaclass(meta: type) -> bool:
+    return meta.__module__ in ("_ctypes", "ctypes._endian")
 
 
 def recipe(cls: Any) -> tuple[Any, tuple[Any, ...]] | None:
     """The call for which ctypes gives this class, if there is one."""
-    if type(cls).__module__ != "_ctypes":
+    if not is_its_metaclass(type(cls)):
         return None
     own = vars(cls)
+    if own.get(_NATIVE, cls) is not cls and vars(own[_NATIVE]).get(_SWAPPED) is cls:
+        return getattr, (own[_NATIVE], _SWAPPED)
     if cls.__bases__ == (ctypes.Array,) and cls.__name__.endswith(f"_Array_{cls._length_}"):
         return array_of, (cls._type_, cls._length_)
     if cls.__bases__ == (ctypes._Pointer,) and "_type_" in own and ctypes.POINTER(own["_type_"]) is cls:

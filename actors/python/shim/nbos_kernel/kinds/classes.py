@@ -62,7 +62,7 @@ def skeleton(cls: Any) -> Skeleton:
         extra["__slots__"] = slots
     if "__orig_bases__" in vars(cls) and not isinstance(cls, enum.EnumMeta):
         extra["__orig_bases__"] = vars(cls)["__orig_bases__"]  # typing.Generic looks for it while the class is made
-    if type(cls).__module__ == "_ctypes":
+    if c_types.is_its_metaclass(type(cls)):
         if c_types.leads_back(cls):
             raise TypeError(f"the structure {cls.__name__} has pointers to its own kind")
         extra |= {name: vars(cls)[name] for name in _LAYOUT if name in vars(cls)}
@@ -73,7 +73,7 @@ def _has_hidden_metaclass(cls: Any) -> bool:
     """No module shows the compiled metaclasses of ctypes, pybind11 and nanobind, so only the bases lead to them."""
     meta = type(cls)
     is_hidden = meta.__module__ not in sys.modules and not is_notebook_class(meta)
-    return meta.__module__ == "_ctypes" or (is_hidden and any(type(it) is meta for it in cls.__bases__))
+    return c_types.is_its_metaclass(meta) or (is_hidden and any(type(it) is meta for it in cls.__bases__))
 
 
 def _first_slots(cls: Any) -> str | tuple[str, ...] | None:
@@ -140,7 +140,7 @@ def _is_made(name: str, value: Any, cls: Any) -> bool:
         return True
     if isinstance(value, types.MemberDescriptorType) and value.__objclass__ is cls:
         return True
-    return type(cls).__module__ == "_ctypes" and (type(value).__name__ == "CField" or name in _LAYOUT)
+    return c_types.is_its_metaclass(type(cls)) and (type(value).__name__ == "CField" or name in _LAYOUT)
 
 
 @stored("classes.make")
