@@ -77,6 +77,7 @@ datetime(1, 1, 1); datetime(1, 1, 1, fold=1); datetime(1, 1, 1, microsecond=1); 
 datetime(1, 1, 1, tzinfo=timezone.max); timedelta(1); timedelta(1, 0, 1); Decimal('1.0'); Decimal('1.00')
 np.int64(0); np.float64(0); np.float64(-0.0); np.complex128(0); np.complex128(1j); np.True_; np.False_; np.str_('a'); np.str_('b')
 np.datetime64(1, 'D'); np.datetime64(1, 's'); slice(1); slice(1, None); np.zeros((2, 1)); np.zeros((1, 2)); np.zeros((1, 2), 'i8')
+np.datetime64(2, 's'); np.datetime64(2, '2s'); np.timedelta64(2, '2s'); np.timedelta64(2, '2h')
 """
 
 

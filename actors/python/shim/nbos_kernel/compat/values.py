@@ -1,4 +1,4 @@
-"""The places of the content in dates and in numpy's numbers. They are no part of the stable ABI, so samples check them."""
+"""The places of the content in dates and in numpy's scalars. They are no part of the stable ABI, so samples check them."""
 
 from __future__ import annotations
 
@@ -29,6 +29,9 @@ def fields_of(cls: Any) -> tuple[int, int, int] | None:
         sample, start, content = _SAMPLES[cls]
     elif cls.__module__ == "numpy" and sys.modules["numpy"].dtype(cls).char in "?bBhHiIlLqQefdFD":
         sample, start, content = cls(77), _HEAD, cls(77).tobytes()
+    elif cls.__module__ == "numpy" and sys.modules["numpy"].dtype(cls).char in "mM":
+        # The unit follows the number, and 7 stands for seconds.
+        sample, start, content = cls(77, "3s"), _HEAD, struct.pack("q2i", 77, 7, 3)
     else:
         return None
     memory, zone_at = ctypes.string_at(id(sample), cls.__basicsize__), (cls.__basicsize__ - _POINTER) * hasattr(cls, "tzinfo")

@@ -8,6 +8,7 @@ its chain of bases; the *lender* is what lends the root its memory, if that is n
 from __future__ import annotations
 
 import gc
+import operator
 import os
 import pickle
 import sys
@@ -184,7 +185,8 @@ class Row(Scalar, Array):
         if type(row) not in (numpy.void, numpy.record) or row.base is None or not row.dtype.names:
             return pickler.ordinary(row)
         root, _ = arrays.root_of(row)
-        return arrays.void, (root, type(row), arrays.address(row) - arrays.address(root), row.dtype)
+        layout = None, arrays.address(row) - arrays.address(root), (), (), row.dtype, arrays.is_writeable(row)
+        return operator.getitem, (Call(arrays.view, root, *layout), ())
 
 
 class DType(Shown):

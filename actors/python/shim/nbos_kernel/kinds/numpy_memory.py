@@ -39,7 +39,8 @@ def root_of(array: Any) -> tuple[Any, Any]:
             root, base = base, base.base
         elif isinstance(base, memoryview):
             base = base.obj
-        elif type(base).__name__ == "DummyArray":  # what as_strided puts between
+        # The first is what as_strided puts between, and the second is a row of a structured array.
+        elif type(base).__name__ == "DummyArray" or (isinstance(base, numpy.void) and base.base is not None):
             base = base.base
         else:
             break
@@ -57,7 +58,7 @@ def is_writeable(array: Any) -> bool:
 
 
 def address(array: Any) -> int:
-    if type(array) is numpy.ndarray:  # numpy's ABI fixes the place of this field, and the interface takes ten times as long
+    if issubclass(type(array), numpy.ndarray):  # numpy's ABI fixes the place of this field, and the interface takes ten times as long
         return ctypes.c_size_t.from_address(id(array) + object.__basicsize__).value
     return int(array.__array_interface__["data"][0])
 
@@ -285,7 +286,7 @@ def part_of_tree(tree: Any, part: str) -> Any:
 
 @stored("arrays.void")
 def void(root: Any, cls: Any, offset: int, dtype: Any) -> Any:
-    """A row of a structured array, as numpy's indexing gives it."""
+    """A row of a structured array in older state."""
     return view(root, None, offset, (), (), dtype, is_writeable(root))[()]
 
 

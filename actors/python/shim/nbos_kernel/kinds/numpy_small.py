@@ -1,4 +1,7 @@
-"""Describes the small arrays that the scanner cannot read: those of dates or objects, with shuffled axes, or in borrowed memory."""
+"""Describes the small arrays that the scanner cannot read: those of dates or objects, with shuffled axes, or in borrowed memory.
+
+A row of a structured array is described too, by its place in that array.
+"""
 
 from __future__ import annotations
 
@@ -19,6 +22,8 @@ from nbos_kernel.wire.streams import BUFFER_MIN
 BY_LENDER: dict[type, Callable[[Any], tuple[Any, ...]]] = {}
 # numpy's ABI fixes the bytes of an array's fields up to its flags, and the place of the pointer to its shape and strides.
 _FIELDS, _AXES_AT = 52, 16
+# The same holds for a row's fields up to its base, and for the place of the pointer to its content.
+_ROW_FIELDS, _CONTENT_AT = 40, 8
 
 
 def describe(array: Any) -> tuple[Any, ...]:
@@ -50,11 +55,23 @@ def witnesses(array: Any) -> tuple[int, ...]:
     return (fields, _FIELDS, ctypes.c_size_t.from_address(fields + _AXES_AT).value, 16 * array.ndim) if array.ndim else (fields, _FIELDS)
 
 
+def _describe_row(row: Any) -> tuple[Any, ...]:
+    base, fields = row.base, id(row) + object.__basicsize__
+    if not isinstance(base, numpy.ndarray) or base.ndim != 1 or row.dtype is not base.dtype:
+        return ()
+    offset = ctypes.c_size_t.from_address(fields + _CONTENT_AT).value - arrays.address(base)
+    index, rest = divmod(offset, base.strides[0] or 1)
+    if rest or not 0 <= index < base.size or arrays.is_writeable(row) != arrays.is_writeable(base):
+        return ()
+    return (row_at, index), id(base), 0, 0, fields, _ROW_FIELDS, *witnesses(base)
+
+
 def _describe_dtype(dtype: Any) -> tuple[Any, ...]:
     return (b"", (of_referents, numpy.dtype, dtype.str)) if dtype.metadata is None and dtype.fields is None else ()
 
 
 DESCRIBERS[numpy.ndarray] = describe
+DESCRIBERS[numpy.void] = DESCRIBERS[numpy.record] = _describe_row
 # Each array of texts has a dtype of its own, which says their length.
 DESCRIBERS.update(dict.fromkeys((type(numpy.dtype(it)) for it in "US"), _describe_dtype))
 
@@ -68,6 +85,11 @@ def own(content: bytes, dtype: Any, writeable: bool, *axes: int) -> Any:
 def part(_content: bytes, base: Any, offset: int, dtype: Any, writeable: bool, *axes: int) -> Any:
     layout = None, offset, axes[: len(axes) // 2], axes[len(axes) // 2 :], dtype, writeable
     return arrays.borrow(base, *layout, False) if type(base) is bytes else arrays.view(base, *layout)
+
+
+@stored("arrays.small_row")
+def row_at(_content: bytes, base: Any, index: int) -> Any:
+    return numpy.ndarray.__getitem__(base, index)
 
 
 @stored("arrays.small_of_objects")

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import functools
 import gc
+import operator
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
@@ -11,11 +13,12 @@ import pandas
 
 from nbos_kernel.internal.kinds import additions
 from nbos_kernel.internal.objects.layouts import SignedByIdentity, is_only_attributes
+from nbos_kernel.internal.objects.values import COLUMNS, by_classes
 from nbos_kernel.kinds import instances
 from nbos_kernel.kinds import numpy_memory as arrays
 from nbos_kernel.objects.classify import is_notebook_class
 from nbos_kernel.objects.digests import Shown, attributes, hash_of
-from nbos_kernel.objects.kind import Found, Kind, Sharing, Type
+from nbos_kernel.objects.kind import Call, Found, Kind, Sharing, Type
 from nbos_kernel.objects.rebuild import Context, bare, pinned
 from nbos_kernel.objects.survey import MANY
 from nbos_kernel.stored import stored
@@ -233,6 +236,21 @@ class Moment(Kind):
 
 class Offset(Shown):
     types = ("pandas._libs.tslibs.offsets.BaseOffset", "pandas._libs.tslibs.period._Period", "pandas._libs.interval.IntervalMixin")
+
+
+def _periods(periods: list[Any]) -> Any:
+    """The hook of each would make its frequency anew."""
+    if len(set(map(operator.attrgetter("freqstr"), periods))) > 1:
+        return periods
+    return Call(map, functools.partial(pandas.Period, None, periods[0].freq), list(map(operator.attrgetter("ordinal"), periods)))
+
+
+def _intervals(intervals: list[Any]) -> Any:
+    fields = (list(map(operator.attrgetter(it), intervals)) for it in ("left", "right", "closed"))
+    return Call(map, pandas.Interval, *map(by_classes, fields))
+
+
+COLUMNS.update({pandas.Period: _periods, pandas.Interval: _intervals})
 
 
 class CustomOffset(Shown):

@@ -109,7 +109,7 @@ def described(cls: Any) -> Described | None:
 
 def can_lend(cls: Any) -> bool:
     """Whether a node may lie in the memory of an instance."""
-    return cls in DESCRIBERS or _is_array(cls)
+    return cls in DESCRIBERS or any(map(_is_array, cls.__mro__))
 
 
 class Layout(NamedTuple):

@@ -25,6 +25,10 @@ from nbos_kernel.stored import stored
 
 # Libraries for tests put a class of their own in its place.
 _DATE = datetime.date
+# Each function takes values of its class, and gives an object that loads as their copies.
+COLUMNS: dict[type, Callable[[list[Any]], Any]] = {_DATE: lambda dates: Call(map, _DATE.fromordinal, list(map(_DATE.toordinal, dates)))}
+# These are the kinds of numpy's scalars that hold no object and are no view.
+_KINDS = "biufcmMSU"
 # These zones are values too.
 _FIXED_ZONES = frozenset({type(None), datetime.timezone, zoneinfo.ZoneInfo})
 
@@ -55,7 +59,7 @@ def section_of(values: list[Any], singletons: Singletons) -> bytes:
     pickler = _ValuePickler(file := io.BytesIO(), 5)
     pickler.singletons, pickler.plain = singletons, set()
     try:
-        pickler.dump(_by_classes(values[::-1]))
+        pickler.dump(by_classes(values[::-1]))
     except MemoryError:
         raise
     except Exception as error:
@@ -75,7 +79,7 @@ def are_alike(values: list[Any]) -> bool:
 def at_once(values: list[Any]) -> bytes | None:
     """The pickle of values that are alike. The group's pickler would run Python code for each of them."""
     with suppress(pickle.PicklingError, TypeError):  # a patch may have taken the name of their class
-        return pickle.dumps(_by_classes(values), 5) if are_alike(values) else None
+        return pickle.dumps(by_classes(values), 5) if are_alike(values) else None
     return None
 
 
@@ -84,28 +88,38 @@ def flags_of(values: list[Any]) -> list[Callable[[], bytes]]:
     return [CONSTANTS[cls].flags([it for it in values if type(it) is cls]) for cls in classes]
 
 
-def _by_classes(values: list[Any]) -> Any:
+def by_classes(values: list[Any]) -> Any:
     """A date or a scalar of numpy takes several microseconds to pickle, so those of one class travel together."""
-    numpy: Any = sys.modules.get("numpy")
     classes = dict.fromkeys(map(type, values), 0)
-    scalars = [it for it in classes if it is _DATE or it in CONSTANTS or (it.__module__ == "numpy" and numpy.dtype(it).kind in "biufcU")]
-    if not scalars:
+    makers = {it: maker for it in classes if (maker := _column_of(it))}
+    if not makers:
         return values
-    classes.update((it, number) for number, it in enumerate(scalars, 1))
+    classes.update((it, number) for number, it in enumerate(makers, 1))
     order = bytes(map(classes.__getitem__, map(type, values))) if len(classes) > 1 else b"\1" * len(values)
     columns: list[Any] = [[], values]
     if len(classes) > 1:
-        columns = [[it for it, at in zip(values, order) if at == number] for number in range(len(scalars) + 1)]
-    for number, cls in enumerate(scalars, 1):
-        if cls is _DATE:
-            columns[number] = Call(map, cls.fromordinal, list(map(cls.toordinal, columns[number])))
-        elif cls in CONSTANTS:
-            columns[number] = CONSTANTS[cls].column(columns[number])
-        elif issubclass(cls, str):
-            columns[number] = Call(map, cls, list(map(str.__str__, columns[number])))
-        else:
-            columns[number] = Call(numpy.frombuffer, numpy.array(columns[number], cls).tobytes(), cls)
-    return Call(merged, order, columns)
+        columns = [[it for it, at in zip(values, order) if at == number] for number in range(len(makers) + 1)]
+    return Call(merged, order, [columns[0], *(maker(column) for maker, column in zip(makers.values(), columns[1:]))])
+
+
+def _column_of(cls: Any) -> Callable[[list[Any]], Any] | None:
+    if cls in CONSTANTS:
+        return CONSTANTS[cls].column
+    return _of_numpy if cls.__module__ == "numpy" and sys.modules["numpy"].dtype(cls).kind in _KINDS else COLUMNS.get(cls)
+
+
+def _of_numpy(scalars: list[Any]) -> Any:
+    numpy, cls = sys.modules["numpy"], type(scalars[0])
+    if issubclass(cls, (str, bytes)):
+        return Call(map, cls, list(map(str.__str__ if issubclass(cls, str) else b"".__add__, scalars)))
+    dtype = cls
+    if cls in (numpy.datetime64, numpy.timedelta64):
+        # Dtypes of different units can be equal, as those of a second and of 1000 ms are.
+        (unit, _), *others = set(map(numpy.datetime_data, map(operator.attrgetter("dtype"), scalars)))
+        if others or unit == "generic":
+            return scalars
+        dtype = scalars[0].dtype
+    return Call(numpy.frombuffer, numpy.array(scalars, dtype).tobytes(), dtype)
 
 
 @stored("rebuild.merged")
