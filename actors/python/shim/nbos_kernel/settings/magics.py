@@ -14,6 +14,7 @@ from typing import Any
 
 from IPython.core.magic import Magics
 
+from nbos_kernel.internal.settings.targets import is_in_compiled_package
 from nbos_kernel.settings.hooks import Hook
 from nbos_kernel.settings.places import CALLBACKS
 
@@ -30,7 +31,9 @@ def of_a_library(module_name: Any) -> bool:
 
 def is_library_file(file: Any) -> bool:
     """Whether it belongs to the cluster's environment or to the project's."""
-    return isinstance(file, str) and (file.startswith(_LIBRARY_PATHS) or "/site-packages/" in file or "/dist-packages/" in file)
+    if not isinstance(file, str):
+        return False
+    return file.startswith(_LIBRARY_PATHS) or "/site-packages/" in file or "/dist-packages/" in file or is_in_compiled_package(file)
 
 
 class NotebookMagics(Hook):

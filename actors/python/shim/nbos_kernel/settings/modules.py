@@ -24,6 +24,7 @@ from typing import Any
 import nbos_kernel
 from nbos_kernel.compat import cloudpickle, tables
 from nbos_kernel.compat.torch import is_of_compiler
+from nbos_kernel.internal.settings.targets import is_in_compiled_package
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.pins import Placeholder
@@ -422,7 +423,7 @@ def _is_compiled(module: ModuleType) -> bool:
 
 def below_installation(file: str) -> bool:
     path = os.path.abspath(file)
-    return path.startswith(_ROOTS) or "/site-packages/" in path or "/dist-packages/" in path
+    return path.startswith(_ROOTS) or "/site-packages/" in path or "/dist-packages/" in path or is_in_compiled_package(path)
 
 
 def _roots() -> tuple[str, ...]:
