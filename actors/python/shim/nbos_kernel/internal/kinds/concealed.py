@@ -14,7 +14,7 @@ from contextlib import suppress
 from types import BuiltinFunctionType, ModuleType
 from typing import Any
 
-from nbos_kernel.internal.kinds import hook_calls
+from nbos_kernel.internal.kinds import typed_views
 from nbos_kernel.internal.objects import by_class, layouts
 from nbos_kernel.kinds import pickle_hooks
 from nbos_kernel.objects.classify import ATOMS, is_a, referents
@@ -55,7 +55,7 @@ def _can_conceal(cls: Any) -> bool:
 
 def _concealed(obj: Any, shown: list[Any]) -> tuple[list[Any], int]:
     """The objects, and the size of the hook's answer."""
-    if type(answer := hook_calls.reduce_value(obj)) is not tuple:
+    if type(answer := typed_views.reduce_value(obj)) is not tuple:
         return [], 0
     parts = [part for it in answer[1:3] for part in pickle_hooks.contents(it, _LEVELS)]
     size = sum(len(it) if type(it) in (bytes, str) else sys.getsizeof(it, 0) for it in parts)

@@ -8,7 +8,7 @@ import inspect
 import sys
 from typing import Any
 
-from nbos_kernel.internal.kinds import hook_calls, unhooked
+from nbos_kernel.internal.kinds import hook_calls, typed_views, unhooked
 from nbos_kernel.internal.objects import by_class, layouts
 from nbos_kernel.kinds import instances, pickle_hooks
 from nbos_kernel.objects import rebuild
@@ -43,7 +43,7 @@ def reduce_value(obj: Any) -> Any:
         state = instances.attributes_of(obj) or None
         filled = {name: it for name, it in instances.all_attributes(obj).items() if name in slots}
         return copyreg.__newobj__, arguments, (state, filled) if filled else state, items, pairs  # type: ignore[attr-defined]
-    return hook_calls.reduce_value(obj)
+    return typed_views.reduce_value(obj)
 
 
 def hides_its_hooks(obj: Any) -> bool:
