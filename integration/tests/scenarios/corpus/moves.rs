@@ -157,7 +157,7 @@ async fn in_one_kernel(cluster: &Cluster, kernel: &Kernel, way: Way, cases: &[Ca
             Ok(None) if way == Way::Crash => sound.push(case),
             Ok(None) => {
                 if way == Way::Standby {
-                    kernel.handover(None).await;
+                    hand_over(cluster, kernel).await;
                 }
                 failures.extend(check(&mut notebook, case).await);
             }
@@ -185,6 +185,12 @@ async fn in_one_kernel(cluster: &Cluster, kernel: &Kernel, way: Way, cases: &[Ca
         .await;
     }
     failures
+}
+
+/// The command waits for a standby that imports torch's compiler on a busy machine, while one request gives up after 30 s (NB0417).
+async fn hand_over(cluster: &Cluster, kernel: &Kernel) {
+    let moved = cluster.nbos(&["handover", &kernel.id]).await;
+    assert_eq!(moved.code, Some(0), "{}", moved.stderr);
 }
 
 /// Runs the cells of a case. Gives what an undo has said to be lost, if that ends the case.
@@ -217,7 +223,7 @@ async fn cells(
             return Err(format!("after `{}`: {stderr}", cell.code));
         }
         if way == Way::PingPong {
-            kernel.handover(None).await;
+            hand_over(cluster, kernel).await;
         }
         if let Some(before) = before {
             let loss = undo::and_redo(notebook, &file, &before).await;
