@@ -18,7 +18,7 @@ assert l2 == [1]
 # %% case: syntax_error
 l3 = [3]
 # %% raises SyntaxError
-l3.append(
+l3.append(]
 # %% check
 assert l3 == [3]
 

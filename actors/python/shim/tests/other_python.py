@@ -18,7 +18,7 @@ from pathlib import Path
 
 REQUIREMENTS = Path(__file__).resolve().parents[1] / "requirements.txt"
 # Those that the kernel's packages are pinned for.
-MINORS = (13, 12, 11, 10, 14)
+MINORS = (13, 12, 11, 10, 14, 15)
 OTHERS = tuple(minor for minor in MINORS if minor != sys.version_info[1])
 # `.ci/run` counts a step with this exit code as skipped.
 SKIPPED = 77

@@ -48,6 +48,10 @@ COUNTER = "class Counter:\n    n = 0\n    def __call__(self, *_): self.n = 7"
 ROWS = "it = [[0] for _ in range(20_000)]"
 # Each entry has the cells, and an expression that only the last of them makes 7.
 HELD = {
+    "the notebook as a module": ("import sys; it = [0]", "getattr(sys.modules[__name__], 'it')[0] = 7", "it[0]"),
+    "the module of a class": ("import inspect; it = [0]", "getattr(inspect.getmodule(Counter), 'it')[0] = 7", "it[0]"),
+    "the notebook in a variable": ("import __main__ as main; it, name = [0], 'it'", "getattr(main, name)[0] = 7", "it[0]"),
+    "the globals in a variable": ("table = globals(); it, name = [0], 'it'", "table[name][0] = 7", "it[0]"),
     "instance": ("it = Counter(); lib.keep(it)", "lib.call()", "it.n"),
     "method": ("it = Counter(); lib.keep(it.__call__)", "lib.call()", "it.n"),
     "two names": ("it = also = [0]; lib.keep(it)", "lib.write()", "it[0]"),
@@ -210,7 +214,16 @@ SETTINGS = {
     ),
 }
 CASES = HELD | SETTINGS
-QUICK = ("method", "row", "list", "builtin", "array by finalize", "row by a rare closure")
+QUICK = (
+    "the notebook as a module",
+    "the globals in a variable",
+    "method",
+    "row",
+    "list",
+    "builtin",
+    "array by finalize",
+    "row by a rare closure",
+)
 
 
 @pytest.mark.parametrize("name", [it if it in QUICK else pytest.param(it, marks=pytest.mark.heavy) for it in CASES])

@@ -40,20 +40,28 @@ CASES = {
     ],
     "a source that iter() would start again": ["[enumerate(Numbers())]", "[zip('abcde', Numbers())]", "[map(str, Bare())]"],
     "a subclass": ["[list.__iter__(odd(list, 'abc'))]", "[tuple.__iter__(odd(tuple, 'abc'))]", "[iter(dict.items(odd(dict, {1: 2})))]"],
+    "itertools with arrays": ["[zip_longest('a', 'abcd')]", "[product('ab', 'c')]", "[product('a', '')]"],
     "itertools": [
-        "[zip_longest('a', 'abcd')]",
-        "[product('ab', 'c')]",
-        "[product('a', '')]",
         "[islice(Numbers(), 5)]",
+        "[islice(range(99), 2, None, 3)]",
         "game(list, cycle)",
+        "[chain('a', [], range(4))]",
+        "[repeat([1], 4)]",
+        "[accumulate(range(6), lambda a, b: a - b)]",
+        "[compress('abcdef', cycle([1, 0]))]",
+        "[dropwhile(lambda it: it % 4 < 2, range(8))]",
+        "[takewhile(lambda it: it != 3, range(8))]",
+        "[filterfalse(None, [0, 1, '', 2, ()])]",
+        "[starmap(pow, zip(range(5), repeat(2)))]",
+        *["[pairwise('abcde')]", "[batched(range(9), 2)]"] * (sys.version_info >= (3, 14)),
     ],
 }
 
 
 @pytest.mark.parametrize("case", CASES)
 def test_an_iterator_goes_on_at_every_stage(case):
-    if case == "itertools" and sys.version_info >= (3, 14):
-        pytest.skip("Python 3.14 pickles nothing of itertools")
+    if case == "itertools with arrays" and sys.version_info >= (3, 14):
+        pytest.skip("Python 3.14 pickles nothing of itertools, and these stay")
     made = [f"v{at}_{steps} = after({steps}, {it})" for at, it in enumerate(CASES[case]) for steps in (0, 1, 3, 9)]
     step = f"print([next(it[-1], None) for it in ({', '.join(it.split()[0] for it in made)})])"
     # The last cell starts the searches for addresses and for constants, which go through the iterators too.

@@ -35,8 +35,8 @@ def test_the_record_of_open_files_is_not_sent_beside_older_nodes(is_understood: 
 def test_nodes_of_other_versions_know_the_keys() -> None:
     shell = SimpleNamespace(compile=SimpleNamespace(flags=0), user_ns={})
     assert sorted(it.key for it in providers(shell)) == sorted([*DATA.split(), "@opened", *IGNORED_BY_RELEASES])
-    # The shell's configuration is not sent beside older nodes.
-    members = [f"{PLACE_PREFIX}ipython.config", *(f"{PLACE_PREFIX}registry:{name}" for name in MEMBERS.split())]
+    # The shell's configuration and the lazy modules are not sent beside older nodes.
+    members = [f"{PLACE_PREFIX}ipython.config", *(f"{PLACE_PREFIX}registry:{name}" for name in [*MEMBERS.split(), "sys.lazy_modules"])]
     assert sorted(it.key for it in [*registries(), *libraries()]) == sorted(members)
 
 

@@ -1,4 +1,4 @@
-"""The syntax of Python 3.12 to 3.14 moves without a notice. A look evaluates no annotation before the notebook does."""
+"""The syntax of Python 3.12 to 3.15 moves without a notice. A look evaluates no annotation before the notebook does."""
 
 import sys
 
@@ -7,7 +7,11 @@ from moving import moving
 
 # By minor version: a cell, and a condition that holds once `Later` exists.
 CASES = [
-    (12, "type V[T] = list[T]", "V.__value__ == list[V.__type_params__[0]] and repr(V[int]) == 'V[int]' and V.__module__ == '__main__'"),
+    (
+        12,
+        "type V[T] = list[T]",
+        "V.__value__ == list[V.__type_params__[0]] and repr(V[int]).endswith('V[int]') and V.__module__ == __name__",
+    ),
     (12, "type Tree = list[Tree] | Later", "Tree.__value__ == list[Tree] | Later"),
     (12, "type Seen = list[Seen] | unit; Seen.__value__", "Seen.__value__ == list[Seen] | int"),
     (12, "type Unseen = unit", "Unseen.__value__ is float"),
@@ -35,6 +39,17 @@ CASES = [
     (14, "class Film(typing.TypedDict):\n    x: Later", "Film.__annotations__ == {'x': Later}"),
     (14, "import itertools as i; ids = i.count(4), i.count(0.5, 2); next(ids[0])", "repr(ids) == '(count(5), count(0.5, 2))'"),
     (14, "count: Later = 1; items = [1]; text = t'a{items!r:>4}'", "text.values[0] is items and text.strings == ('a', '')"),
+    (
+        15,
+        "fixed = frozendict(a=items, b=2); pairs = iter(fixed.items()); next(pairs)",
+        "fixed['a'] is items and pairs.__length_hint__() == 1",
+    ),
+    (15, "class Fixed(frozendict): pass\nvalues = Fixed(a=items).values()", "[*values][0] is items and values.mapping == {'a': items}"),
+    (15, "NO = sentinel('NO')\ndef asks(x: int | NO = NO): return x is NO", "asks() and asks.__annotations__['x'].__args__[1] is NO"),
+    (15, "marks = sentinel('NO', repr='?'), dataclasses.MISSING", "repr(marks[0]) == '?' and marks[1] is dataclasses.MISSING"),
+    (15, "Ts = typing.TypeVarTuple('Ts', bound=int, covariant=True)", "Ts.__bound__ is int and Ts.__covariant__"),
+    (15, "", "(V.__qualname__, Outer.Table.__qualname__) == ('V', 'Outer.Table')"),
+    (15, "class Shut(typing.TypedDict, closed=True):\n    x: Later", "Shut.__closed__ and Shut.__annotations__ == {'x': Later}"),
 ]
 
 

@@ -400,9 +400,10 @@ def _content(obj: Any, most: int) -> list[Child] | None:
 
 def _slots(obj: Any, kind: type) -> list[Child]:
     below: list[Child] = []
-    for cls in kind.__mro__:
+    # The members of ctypes' own base only say what keeps the memory alive.
+    for cls in (it for it in kind.__mro__ if it.__flags__ & _HEAP_TYPE and module_name(it) != "_ctypes"):
         for name, member in list(vars(cls).items()):
-            if type(member) is types.MemberDescriptorType and cls.__flags__ & _HEAP_TYPE and name[:2] != "__":
+            if type(member) is types.MemberDescriptorType and name[:2] != "__":
                 try:
                     below.append((f".{name}", member.__get__(obj, kind)))
                 except AttributeError:

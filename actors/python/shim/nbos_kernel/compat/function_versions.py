@@ -15,7 +15,7 @@ def _version(func: FunctionType) -> ctypes.c_uint32:
 
 
 def _is_known() -> bool:
-    if sys.implementation.name != "cpython" or not (3, 13) <= sys.version_info < (3, 15):
+    if sys.implementation.name != "cpython" or not (3, 13) <= sys.version_info < (3, 16):
         return False
     first, second, changed = eval(_DEFINES), eval(_DEFINES), eval(_DEFINES)
     changed.__defaults__ = ()

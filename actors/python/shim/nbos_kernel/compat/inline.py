@@ -11,7 +11,7 @@ from nbos_kernel.compat.tables import _words
 
 def _keys_at() -> int | None:
     """The place among the words of a class of the keys that its instances share. Each version has had a layout of its own."""
-    if not tables.IS_KNOWN or sys.version_info >= (3, 15) or sys.byteorder != "little" or hasattr(sys, "gettotalrefcount"):
+    if not tables.IS_KNOWN or sys.version_info >= (3, 16) or sys.byteorder != "little" or hasattr(sys, "gettotalrefcount"):
         return None
     cls = type("Probe", (), {})
     first, probe = cls(), cls()

@@ -12,7 +12,7 @@ import itertools
 import sys
 from typing import Any
 
-_NEWEST = (3, 14)
+_NEWEST = (3, 15)
 # The bytes of a connection's caches in full, and with each cache divided among the connections that share it.
 _CACHE_USED, _CACHE_USED_SHARED = 1, 11
 _TXN_WRITE, _FCNTL_DATA_VERSION, _FCNTL_SIZE_LIMIT = 2, 35, 36

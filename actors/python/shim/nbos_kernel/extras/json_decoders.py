@@ -8,7 +8,7 @@ from typing import Any
 
 from nbos_kernel.objects.kind import Found, Kind
 
-_PARTS = ("strict", "object_hook", "object_pairs_hook", "parse_float", "parse_int", "parse_constant")
+_PARTS = ("strict", "object_hook", "object_pairs_hook", "parse_float", "parse_int", "parse_constant", "array_hook")
 
 
 class Scanner(Kind):
@@ -26,4 +26,5 @@ class Scanner(Kind):
 
 
 def _parts(scanner: Any) -> dict[str, Any]:
-    return {name: getattr(scanner, name) for name in _PARTS}
+    """The last part is new in Python 3.15, which asks for it."""
+    return {name: getattr(scanner, name, None) for name in _PARTS}

@@ -451,7 +451,7 @@ class Apply:
         walker.found.tokens += [~block for block in heap.blocks]
         if scanner.IS_LOADED:
             with contextlib.suppress(MemoryError):
-                walker.found.nodes += scanner.call(b"adopt", heap.unpickler.memo.copy())
+                walker.found.nodes += scanner.call(b"adopt", heap.memo())
 
     def _inputs(self, parts: dict[str, Any]) -> list[history.Entry]:
         """The history that comes with this frame. What cannot be read of it is reported when its turn comes."""

@@ -16,6 +16,7 @@ from contextlib import suppress
 from types import ModuleType
 from typing import Any
 
+from nbos_kernel.compat import lazy_imports
 from nbos_kernel.graph import about, reach
 from nbos_kernel.graph.background import Background
 from nbos_kernel.graph.groups import NOTHING, Group, is_variable
@@ -152,9 +153,13 @@ class Capture:
         self._before |= session.groups.closure(names, reads, () if self._everything() else self._plan.attributes)
         self._before_reads |= reads
         session.bindings.note_uses(self._plan, reads)
-        if not self._plan.everything and not reads.isdisjoint(DYNAMIC):
+        # After ``g = globals()``, a cell with `g` can reach any variable by a text.
+        named = set(map(id, map(session.namespace.get, (self._plan.names - self._plan.attributes) | reads)))
+        has_all = id(session.namespace) in named or id(session.shell.user_module) in named
+        if not self._plan.everything and (has_all or not reads.isdisjoint(DYNAMIC)):
             self._plan.everything = True
             self._before |= session.groups.closure(list(session.groups.by_member), reads)
+        lazy_imports.resolve_loaded(session.namespace, self._plan.names | reads)
         self._plain.planned(self._plan.names | reads)
         _warn(*session.deferred.lost_among(self._plan.names | reads, session.namespace))
         if self._everything() or not self._plain.so_far:

@@ -16,6 +16,7 @@ from nbos_kernel.graph.walk import Facts, Walker
 from nbos_kernel.internal.graph.routes import Island, Routes
 from nbos_kernel.internal.objects.heap import Column, Unit
 from nbos_kernel.internal.objects.panics import as_errors
+from nbos_kernel.objects.bytecode import GIVE_MODULES
 from nbos_kernel.objects.filling import Untouched
 from nbos_kernel.objects.pins import BOOK, Pin
 from nbos_kernel.settings.history import OUTPUT_NAME
@@ -28,7 +29,6 @@ CLASS_PREFIX = "@class:"
 NOTHING: Any = object()
 # The scanner tries refused variables again after so many runs of code.
 _RETRY = 32
-_GIVE_MODULES = ("modules", "import_module", "getmodule")
 _UNBINDS = frozenset({"STORE_NAME", "STORE_GLOBAL", "DELETE_NAME", "DELETE_GLOBAL"})
 
 
@@ -274,7 +274,7 @@ class Groups:
                     used |= facts.reads
                     has_namespace |= (facts.by_name and object in facts.types) or ("__main__", "") in facts.calls or bool(facts.uses)
                     work += (*facts.variables, *map(class_member, facts.classes), *facts.uses)
-            if has_namespace or not used.isdisjoint(_GIVE_MODULES):
+            if has_namespace or not used.isdisjoint(GIVE_MODULES):
                 work = [name for name in used - reached if name in self.by_member]
             if not work:
                 return reached

@@ -40,6 +40,7 @@ from nbos_kernel.kinds import (  # noqa: F401 - the same
     files,
     functions,
     instances,
+    lazy_imports,
     memory,
     pickle_hooks,
     references,

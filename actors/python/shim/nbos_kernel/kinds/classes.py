@@ -45,6 +45,8 @@ _OWN = frozenset(
 _OF_STATEMENT = ("__module__", "__doc__", "__firstlineno__", "__static_attributes__")
 # The setters of `type` write these into the class's dictionary.
 _KEPT_IN_CLASS = frozenset("__module__ __doc__ __annotations__ __annotate__ __abstractmethods__ __type_params__".split())
+if sys.version_info >= (3, 14):
+    _KEPT_IN_CLASS -= {"__annotations__"}  # its setter now fills a cache under another name
 _BUILTIN = type(object.__new__)
 # What ctypes wants to know of a class when it is made.
 _LAYOUT = ("_pack_", "_anonymous_", "_fields_", "_flags_", "_restype_", "_argtypes_", "_type_", "_length_")
@@ -333,6 +335,8 @@ class Slot(Kind):
 
     def reduce(self, pickler: StatePickler, slot: Any) -> Any:
         cls, name = slot.__objclass__, slot.__name__
+        if vars(Kind).get(name) is slot:
+            cls = Kind  # since Python 3.15 all classes share the descriptors of ``__dict__`` and ``__weakref__``
         if vars(cls).get(name) is not slot:
             return pickler.pin(slot, "its class has something else under its name now")
         return slot_of, (cls, name)

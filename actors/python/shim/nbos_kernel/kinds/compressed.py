@@ -11,6 +11,7 @@ from nbos_kernel.internal.objects.by_class import module_name
 from nbos_kernel.internal.project import renames
 from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.kinds import paths
+from nbos_kernel.objects.classify import defines
 from nbos_kernel.objects.kind import Found, Kind
 from nbos_kernel.objects.pins import absent
 from nbos_kernel.stored import stored
@@ -18,7 +19,7 @@ from nbos_kernel.stored import stored
 if TYPE_CHECKING:
     from nbos_kernel.graph.pickler import StatePickler
 
-CLASSES = ("gzip.GzipFile", "bz2.BZ2File", "lzma.LZMAFile")
+CLASSES = ("gzip.GzipFile", "bz2.BZ2File", "lzma.LZMAFile", "compression.zstd._zstdfile.ZstdFile")
 
 
 class File(Kind):
@@ -32,13 +33,13 @@ class File(Kind):
     def reduce(self, pickler: StatePickler, file: Any) -> Any:
         where = (module_name(type(file)), type(file).__qualname__)
         if file.closed:
-            return closed, (*where, getattr(file, "name", None))
+            return closed, (*where, _name(file))
         if not file.readable():
             return pickler.pin(file, "it compresses what is written to it")
         path = path_of(file)
         if path is None:
             return pickler.pin(file, "it is not a regular file that it opened itself")
-        return opened, (pickler.name, *where, OPENED.to_store(path), getattr(file, "name", None), file.tell(), _options(file))
+        return opened, (pickler.name, *where, OPENED.to_store(path), _name(file), file.tell(), _options(file))
 
     def digest(self, file: Any) -> Found:
         """What it draws from is its own, and opened under its full name elsewhere."""
@@ -50,7 +51,7 @@ def is_one(file: Any) -> bool:
 
 
 def path_of(file: Any) -> str | None:
-    own = getattr(file, "myfileobj", None) or (file._fp if getattr(file, "_closefp", False) else None)
+    own = getattr(file, "myfileobj", None) or (file._fp if getattr(file, "_closefp", False) or getattr(file, "_close_fp", False) else None)
     return paths.path_of(own, getattr(own, "name", None)) if own is not None else None
 
 
@@ -59,10 +60,15 @@ def again(file: Any) -> Any:
     return type(file)(path_of(file), "rb", **_options(file))
 
 
+def _name(file: Any) -> Any:
+    """Since Python 3.13 all but gzip ask the file below them, which a closed one has let go."""
+    return vars(file).get("name") if file.closed else getattr(file, "name", None)
+
+
 def _options(file: Any) -> dict[str, Any]:
-    """How LZMA was told to read it."""
+    """How LZMA or Zstandard was told to read it."""
     raw: Any = getattr(getattr(file, "_buffer", None), "raw", None)
-    return dict(raw._decomp_args) if type(file).__qualname__ == "LZMAFile" else {}
+    return dict(raw._decomp_args) if type(file).__qualname__ in ("LZMAFile", "ZstdFile") else {}
 
 
 # What payloads call.
@@ -76,7 +82,7 @@ def opened(variable: str, module: str, cls: str, path: str, name: Any, position:
     except (OSError, EOFError) as error:
         return absent(variable, cls, f"{renames.to_open(path)}: {error}")
     if name is not None:
-        made.name = name
+        (made._fp.raw if defines(type(made), "name") else made).name = name
     return made
 
 

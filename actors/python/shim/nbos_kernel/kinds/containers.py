@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.internal.objects.by_class import module_name
 from nbos_kernel.internal.objects.positions import iterator_at
-from nbos_kernel.objects.classify import all_classes
+from nbos_kernel.objects.classify import FROZEN_DICT, all_classes
 from nbos_kernel.objects.digests import hash_of
 from nbos_kernel.objects.kind import Found, Kind
 from nbos_kernel.objects.rebuild import Context
@@ -39,15 +39,15 @@ class DictView(Kind):
     exact = True
 
     def reduce(self, pickler: StatePickler, view: Any) -> Any:
-        owner = next((it for it in gc.get_referents(view) if isinstance(it, dict)), None)
+        owner = _table_of(view)
         if owner is None:
             return pickler.ordinary(view)
         # A subclass may have its own method of that name.
         base, _, kind = type(view).__name__.partition("_")
-        return getattr(dict if base == "dict" else collections.OrderedDict, kind), (owner,)
+        return getattr(_base_of(owner) if base == "dict" else collections.OrderedDict, kind), (owner,)
 
     def digest(self, view: Any) -> Found:
-        owner = next((it for it in gc.get_referents(view) if isinstance(it, dict)), None)
+        owner = _table_of(view)
         return f"{type(view).__name__} {len(view)}", [("<mapping>", dict(view.mapping) if owner is None else owner)]
 
 
@@ -57,7 +57,7 @@ class DictIterator(Kind):
 
     def reduce(self, pickler: StatePickler, iterator: Any) -> Any:
         """A live view: it fails when the dict grows, and sees values that change."""
-        owner = next((it for it in gc.get_referents(iterator) if isinstance(it, dict)), None)
+        owner = _table_of(iterator)
         if owner is None:
             return iter, ((),)
         name = type(iterator).__name__.rpartition("_")[2]
@@ -65,7 +65,15 @@ class DictIterator(Kind):
         left = iterator.__length_hint__()
         if not left and _is_outdated(iterator):
             return pickler.pin(iterator, "its dict was changed while it was used")
-        return _over_table(dict, owner, kind, len(owner) - left, name.startswith("reverse"))
+        return _over_table(_base_of(owner), owner, kind, len(owner) - left, name.startswith("reverse"))
+
+
+def _table_of(it: Any) -> Any:
+    return next((part for part in gc.get_referents(it) if isinstance(part, (dict, FROZEN_DICT))), None)
+
+
+def _base_of(table: Any) -> type:
+    return dict if isinstance(table, dict) else FROZEN_DICT
 
 
 def _over_table(base: type, owner: Any, kind: str, steps: int, backwards: bool) -> Any:

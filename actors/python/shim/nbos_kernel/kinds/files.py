@@ -121,14 +121,20 @@ class TemporaryFile(Kind):
     types = ("tempfile._TemporaryFileWrapper",)
 
     def stays(self, file: Any) -> str | None:
-        return _OF_ONE_PROCESS if file.delete and not file.file.closed else None
+        """With ``delete_on_close=False``, a closed one still has its file to delete."""
+        return _OF_ONE_PROCESS if _deletes(file) and not getattr(file._closer, "cleanup_called", file.file.closed) else None
 
     def reduce(self, pickler: StatePickler, file: Any) -> Any:
-        return bare, (type(file),), (file.file, file.name, file.delete), None, None, set_temporary
+        return bare, (type(file),), (file.file, file.name, _deletes(file)), None, None, set_temporary
 
     def digest(self, file: Any) -> Found:
         """It keeps what it was asked for."""
-        return f"temporary file {file.name} {file.delete}", [(".file", file.file)]
+        return f"temporary file {file.name} {_deletes(file)}", [(".file", file.file)]
+
+
+def _deletes(temporary: Any) -> bool:
+    """Since Python 3.12, only the closer of an original knows."""
+    return bool(vars(temporary).get("delete", temporary._closer.delete))
 
 
 class SpooledFile(Kind):
@@ -192,6 +198,7 @@ def _told(file: io.TextIOWrapper, again: Callable[[], io.TextIOWrapper]) -> int:
         if _size(file) > _LARGEST:
             raise
         rest = file.read()
+        file.seek(0)  # newer Pythons still have the decoded text, which would mislead `_newline`
         with again() as other:
             whole = len(other.read())
             other.seek(0)
@@ -332,7 +339,8 @@ def buffered(cls: Any, under: Any, size: int, position: int, start: int | None) 
 def set_temporary(made: Any, state: tuple[Any, str, bool]) -> None:
     file, name, delete = state
     tempfile._TemporaryFileWrapper.__init__(made, file, name, delete=False)
-    made.delete, made._closer.close_called = delete, file.closed
+    made.delete = delete
+    made._closer.close_called = made._closer.cleanup_called = file.closed
 
 
 @stored("files.temporary_directory")

@@ -207,6 +207,8 @@ def share_attributes(obj: Any, state: Any) -> None:
 
 @stored("instances.instance")
 def instance(cls: type, base: type, *arguments: Any) -> Any:
+    if base is classmethod or base is staticmethod:
+        arguments = arguments or (None,)  # Python 3.15 wants a function at once, which ``__init__`` replaces
     made = base.__new__(cls, *arguments)
     if type(made) is not cls:
         with suppress(TypeError):  # mock derives a class for each instance; this one has its own already

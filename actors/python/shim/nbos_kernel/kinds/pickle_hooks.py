@@ -53,7 +53,6 @@ LEVELS = 4
 _ANSWERS = (tuple, list, dict)
 # So many items of a container are looked at.
 _FEW = 64
-_CONSTANTS = frozenset({"LOAD_CONST", "LOAD_SMALL_INT"})
 
 
 class Hooks(NamedTuple):
@@ -281,7 +280,7 @@ def resets(cls: type) -> bool:
     for _, steps in hook_calls.methods(cls, ("__setstate__",)):
         if sum(it.opname == "STORE_ATTR" for it in steps) > len(list(_not_constant(steps))):
             return True
-        if any(key.opname in _CONSTANTS and it.opname == "STORE_SUBSCR" for key, it in zip(steps, steps[1:])):
+        if any(key.opname == "LOAD_CONST" and it.opname == "STORE_SUBSCR" for key, it in zip(steps, steps[1:])):
             return True
     return False
 
@@ -295,7 +294,7 @@ def _not_constant(steps: list[dis.Instruction]) -> Iterator[str]:
     stack: list[bool] = []  # tells of the topmost values whether each is constant
     for step in steps:
         name, count = step.opname, step.arg or 0
-        if name in _CONSTANTS or name in ("BUILD_LIST", "BUILD_MAP") and not count:
+        if name == "LOAD_CONST" or name in ("BUILD_LIST", "BUILD_MAP") and not count:
             stack.append(True)
         elif name.startswith("LOAD_FAST"):
             stack += [False] * name.count("LOAD_FAST")

@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
+from nbos_kernel.compat import iterator_fields
 from nbos_kernel.internal.kinds import generators
 from nbos_kernel.internal.objects.by_class import module_name
 from nbos_kernel.internal.objects.positions import Begun
@@ -105,10 +106,12 @@ class Drawing(Kind):
         return _WHY if any(type(it) is Placeholder or stays(it) for it in sources) else None
 
     def reduce(self, pickler: StatePickler, iterator: Any) -> Any:
+        if type(iterator) in iterator_fields.CLASSES:
+            return pickler.singleton(iterator) or (with_fields, (type(iterator), sys.version_info.minor, iterator_fields.read(iterator)))
         make, arguments, *rest = pickler.ordinary(iterator)
         # The others keep their arguments as they are.
         if make is type(iterator) and make is not itertools.repeat and make.__name__[0] != "_" and not Context.has_older_nodes:
-            unknown = {cls for cls in set(map(type, arguments)) if module_name(cls) != "builtins" and defines(cls, "__next__")}
+            unknown = set(filter(_may_begin_anew, set(map(type, arguments))))
             arguments = tuple(Call(Begun, it) if type(it) in unknown and not callable(it) else it for it in arguments)
         if make is itertools.groupby and not rest and not Context.has_older_nodes:
             # Python's hook forgets the key of the present group once an item of it was taken.
@@ -131,11 +134,20 @@ class Count(Kind):
         return repr(count), []
 
 
+@stored("rebuild.iterator_with_fields")
+def with_fields(cls: type, minor: int, fields: list[iterator_fields.Field]) -> Any:
+    return iterator_fields.make(cls, minor, fields)
+
+
 @stored("rebuild.go_on_in_group")
 def go_on_in_group(groups: Any, keys: list[Any]) -> None:
     """Only a state with a waiting item can be set, so that item is taken at once."""
     groups.__setstate__((keys[0], None, keys[0]))
     next(vars(itertools)["_grouper"](groups, keys[0]))
+
+
+def _may_begin_anew(cls: type) -> bool:
+    return module_name(cls) != "builtins" and defines(cls, "__next__")
 
 
 def has_begun(generator: Any) -> bool:
@@ -199,7 +211,7 @@ def _is_options(generator: Any) -> bool:
     function = getattr(getattr(pandas, "option_context", None), "__wrapped__", None)
     if getattr(function, "__code__", None) is not generator.gi_code or inspect.getgeneratorstate(generator) != inspect.GEN_SUSPENDED:
         return False
-    return {"ops", "undo"} <= generator.gi_frame.f_locals.keys()
+    return {"ops", "undo"} <= set(generator.gi_frame.f_locals)
 
 
 def leave_options(tokens: set[int]) -> None:
@@ -239,6 +251,10 @@ def _made_from(generator: Any) -> tuple[Any, tuple[Any, ...]]:
     keywords = names[count + (many is not None)] if code.co_flags & inspect.CO_VARKEYWORDS else None
     if not all(name in values for name in names[:count]):
         return None, ()
+    if sys.version_info >= (3, 15) and names[:1] == (".0",):
+        # A generator expression gets its iterable, and has made the iterator before its first step.
+        source = gc.get_referents(generator)[-1]
+        values[".0"] = Call(Begun, source) if _may_begin_anew(type(source)) else source
     positional = [values[name] for name in names[: code.co_argcount]]
     named = {name: values[name] for name in names[code.co_argcount : count]}
     return function, ([*positional, *values.get(many, ())], {**named, **values.get(keywords, {})})

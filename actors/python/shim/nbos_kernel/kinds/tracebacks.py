@@ -12,7 +12,7 @@ import types
 from collections.abc import Generator, Iterable
 from typing import TYPE_CHECKING, Any
 
-from nbos_kernel.objects import rebuild
+from nbos_kernel.objects import bytecode, rebuild
 from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.kind import Kind
 from nbos_kernel.stored import stored
@@ -50,10 +50,10 @@ def _stub(code: types.CodeType, at: int) -> types.CodeType:
     """Code that raises at instruction `at` and does nothing else."""
     raising = bytes((dis.opmap["RAISE_VARARGS"], 0))
     nothing = bytes((dis.opmap["NOP"], 0))
-    # Python 3.10 has neither this instruction nor tables of handlers.
-    tables: dict[str, Any] = {"co_exceptiontable": b""} if "RESUME" in dis.opmap else {}
-    before = (bytes((dis.opmap["RESUME"], 0)) if tables else nothing) + nothing * (at // 2 - 1)
-    after = nothing * (len(code.co_code) // 2 - at // 2 - 1)
+    tables: dict[str, Any] = {"co_exceptiontable": b""} if sys.version_info >= (3, 11) else {}
+    start = bytecode.START or nothing
+    before = start + nothing * ((at - len(start)) // 2)
+    after = nothing * ((len(code.co_code) - len(before)) // 2 - 1)
     return code.replace(
         co_code=before + raising + after,
         co_consts=(),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import array
+import builtins
 import datetime
 import decimal
 import functools
@@ -77,6 +78,17 @@ class NewType(Kind):
         return new_type, (made.__name__, made.__supertype__, made.__module__)
 
 
+class Sentinel(Kind):
+    types = ("builtins.sentinel",)
+
+    def reduce(self, pickler: StatePickler, made: Any) -> Any:
+        """Its own hook gives only a name, as if every process had it."""
+        return pickler.singleton(made) or (sentinel, (made.__name__, repr(made), made.__module__))
+
+    def digest(self, made: Any) -> Found:
+        return f"sentinel {made.__module__}.{made.__name__} {made!r}", []
+
+
 class TypeVariable(Kind):
     types = (typing.TypeVar, typing.ParamSpec, "typing.TypeVarTuple")
     exact = True
@@ -93,7 +105,7 @@ class TypeVariable(Kind):
         options: dict[str, Any] = {"infer_variance": True} if getattr(made, "__infer_variance__", False) else {}
         if sys.version_info >= (3, 13) and made.has_default():
             options["default"] = made.__default__
-        if kind.__name__ == "TypeVarTuple":
+        if kind.__name__ == "TypeVarTuple" and sys.version_info < (3, 15):
             return type_variable, (kind, made.__name__, (), options, made.__module__)
         options |= {"bound": made.__bound__, "covariant": made.__covariant__, "contravariant": made.__contravariant__}
         constraints = made.__constraints__ if kind is typing.TypeVar else ()
@@ -149,6 +161,15 @@ class Match(Described):
     def describe(self, match: Any) -> tuple[Any, ...]:
         is_repeatable = type(match.string) in (str, bytes) and match.re.pattern is not None
         return (b"", (described_match, match.re, match.string, match.pos, match.endpos, *match.span())) if is_repeatable else ()
+
+
+class UrlParts(Kind):
+    types = ("urllib.parse._ResultBase",)
+
+    def reduce(self, pickler: StatePickler, parts: Any) -> Any:
+        """Their hook, which is new in Python 3.15, leaves out a slot that has its usual value."""
+        make, arguments, *_ = pickler.ordinary(parts)
+        return make, arguments, object.__getstate__(parts)  # type: ignore[attr-defined]
 
 
 class Scanner(Kind):
@@ -230,6 +251,13 @@ def forward_reference(text: str, is_argument: bool, is_class: bool, module: Any)
 @stored("values.new_type")
 def new_type(name: str, supertype: Any, module: str) -> Any:
     made = typing.NewType(name, supertype)  # type: ignore[misc]
+    made.__module__ = module
+    return made
+
+
+@stored("rebuild.sentinel")
+def sentinel(name: str, text: str, module: str) -> Any:
+    made = vars(builtins)["sentinel"](name, repr=text)
     made.__module__ = module
     return made
 

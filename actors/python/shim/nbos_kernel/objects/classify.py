@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import builtins
 import functools
 import gc
 import importlib
@@ -40,6 +41,8 @@ ATOMS = frozenset(
         zoneinfo.ZoneInfo,
     }
 )
+# The `frozendict` of Python 3.15 is no `dict`, but has the same views and iterators. Before, this class has no instances.
+FROZEN_DICT: Any = getattr(builtins, "frozendict", None) or type("frozendict", (), {})
 # Below this size two copies of an immutable value cost nothing; above, aliases share one.
 SHARED_BYTES = 256
 _HIDING = (importlib.machinery.ExtensionFileLoader, importlib.machinery.BuiltinImporter)

@@ -31,12 +31,13 @@ from IPython.core.inputtransformer2 import TransformerManager
 
 from nbos_kernel.compat import cloudpickle, stdlib
 from nbos_kernel.internal.objects import parsing
+from nbos_kernel.objects import bytecode
 
 # The version that byte code is for. Each minor version has another one.
 MARK = int.from_bytes(importlib.util.MAGIC_NUMBER[:2], "little")
 # State of earlier releases does not say for which version its byte code is.
 UNKNOWN = 0
-_NAMES = {3439: "3.10", 3495: "3.11", 3531: "3.12", 3571: "3.13", 3627: "3.14"}
+_NAMES = {3439: "3.10", 3495: "3.11", 3531: "3.12", 3571: "3.13", 3627: "3.14", 3666: "3.15"}
 
 _HAS_PLACES = sys.version_info >= (3, 11)
 # Functions on one line are told apart by their columns, names and constants.
@@ -207,7 +208,7 @@ def _fits(arguments: Arguments) -> bool:
         return all(operation in _OPERATIONS for operation in code[::2])
     while at < len(code):
         operation = code[at]
-        after = room.get(opcode.opname[operation], 0) if isinstance(room, dict) else room[operation]
+        after = room[operation] if isinstance(room, list) else room.get(opcode.opname[operation], 0)
         at += 2 + 2 * after
         if operation not in _OPERATIONS or any(code[at - 2 * after : at]) or at > len(code):
             return False
@@ -241,7 +242,9 @@ def _compiled(form: Form, text: str | None) -> types.CodeType | None:
 def _of_text(form: Form, text: str) -> types.CodeType | None:
     """The one code in a source that a pickle can mean."""
     how = "eval" if form.name == "<module>" and None not in form.constants else "exec"
-    there = [it for it in _codes(text, form.file, how, form.flags & _FUTURE) if it.co_firstlineno == form.line and _is_like(form, it)]
+    # Statements that Python 3.15 has compiled have no None among their constants either.
+    found = _codes(text, form.file, how, form.flags & _FUTURE) or _codes(text, form.file, "exec", form.flags & _FUTURE)
+    there = [it for it in found if it.co_firstlineno == form.line and _is_like(form, it)]
     if len(there) < 2:
         return there[0] if there else None
     ranks = [
@@ -410,7 +413,7 @@ def _bare(form: Form) -> types.CodeType:
         return nothing
     # The table has to cover all instructions. Those of Python 3.10 each get the first line, without columns.
     places = b"\xe8\0" * (len(form.code) // 2) if form.places is None else form.places
-    instructions = bytes((opcode.opmap["RESUME"], 0)) + bytes((opcode.opmap["NOP"], 0)) * (len(form.code) // 2 - 1)
+    instructions = bytecode.START + bytes((opcode.opmap["NOP"], 0)) * ((len(form.code) - len(bytecode.START)) // 2)
     return nothing.replace(co_code=instructions, co_linetable=places, co_qualname=form.qualified or form.name)  # type: ignore[call-arg]
 
 

@@ -70,18 +70,18 @@ class Singletons:
             return named
         if (cls := type(obj)) not in self._by_class:
             self._by_class[cls] = frozenset(self.of_class(cls))
-        if id(obj) not in self._by_class[cls] and cls is not object and not (callable(obj) and exports.has_name(obj)):
+        if id(obj) not in self._by_class[cls] and cls not in markers.CLASSES and not (callable(obj) and exports.has_name(obj)):
             return None
         home: Any = getattr(cls, "__module__", None)
         name = self._of_module(home).get(id(obj))
         if name is None:
-            exported = markers.find(obj) if type(obj) is object else exports.instance(obj)
+            exported = markers.find(obj) if cls in markers.CLASSES else exports.instance(obj)
             return None if exported in REPLACED else exported
         return (home, name, type(obj).__qualname__) if _is_of_library(home, name) else None
 
     def of_class(self, cls: type) -> list[int]:
         """The identities of those that the module of this class holds."""
-        if cls is object:
+        if cls in markers.CLASSES:
             return list(markers.places())
         if not isinstance(home := getattr(cls, "__module__", None), str):
             return []

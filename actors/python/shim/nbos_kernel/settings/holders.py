@@ -26,8 +26,9 @@ from contextlib import suppress
 from types import FunctionType, ModuleType
 from typing import Any
 
+from nbos_kernel.compat import lazy_imports
 from nbos_kernel.internal.settings import contents
-from nbos_kernel.objects.classify import ATOMS, is_a
+from nbos_kernel.objects.classify import ATOMS, FROZEN_DICT, is_a
 from nbos_kernel.objects.libraries import is_compiled_function, library_of
 from nbos_kernel.objects.originals import MISSING, ORIGINALS
 from nbos_kernel.settings import statements
@@ -68,7 +69,7 @@ _TOKENS: dict[Any, Any] = {}
 _CALLS: dict[tuple[int, str], Any] = {}
 # The attribute of each class of links. A tuple has its items, and a read-only view its table.
 LINKS: dict[type, str] = dict.fromkeys((types.MethodType, types.BuiltinMethodType, types.MethodWrapperType), "__self__")
-LINKS |= {functools.partial: "keywords", functools.singledispatchmethod: "dispatcher", types.MappingProxyType: ""}
+LINKS |= {functools.partial: "keywords", functools.singledispatchmethod: "dispatcher", types.MappingProxyType: "", FROZEN_DICT: ""}
 # A longer tuple is data.
 _MOST_LINKS = 16
 
@@ -195,6 +196,8 @@ def links(it: Any) -> dict[Any, Any]:
     """The objects behind a link, by their keys."""
     if is_a(it, tuple):
         return dict(enumerate(tuple.__iter__(it))) if tuple.__len__(it) <= _MOST_LINKS else {}
+    if type(it) is FROZEN_DICT:
+        return {key: value for key, value in it.items() if is_key(key)} if len(it) <= _MOST_LINKS else {}
     name = LINKS[type(it)]
     return {name: getattr(it, name, None) if name else gc.get_referents(it)[0]}
 
@@ -323,7 +326,9 @@ def put(holder: Any, how: str, key: Any, value: Any) -> None:
 def is_same(how: str, a: Any, b: Any) -> bool:
     if how == CONTENT:
         return len(a) == len(b) and all(map(operator.is_, a, b))
-    return a is b or type(a) is type(b) and (type(a) in ATOMS or how in (STATE, DATA)) and bool(a == b)
+    if type(a) is not type(b):
+        return lazy_imports.has_become(a, b)
+    return a is b or (type(a) in ATOMS or how in (STATE, DATA)) and bool(a == b)
 
 
 def is_holder(it: Any) -> bool:

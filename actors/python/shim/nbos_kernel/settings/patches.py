@@ -23,6 +23,7 @@ import types
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
+from nbos_kernel.compat import lazy_imports
 from nbos_kernel.internal.objects import parsing
 from nbos_kernel.internal.objects.by_class import module_name
 from nbos_kernel.objects.bytecode import code_stores
@@ -310,6 +311,8 @@ class Patches(Setting):
             ORIGINALS.drop(*key)
 
     def _is_patch(self, home: str, name: str, value: Any, before: Any, scope: Scope) -> bool:
+        if lazy_imports.has_become(before, value):
+            return False
         if is_a(value, types.ModuleType) and (before is MISSING or is_a(before, types.ModuleType)):
             # An import makes a module an attribute of its package.
             return name in self._stores | scope.texts and (before is not MISSING or vars(value).get("__name__") != f"{home}.{name}")

@@ -55,6 +55,7 @@ INTERPRETER: list[Row] = [
         lambda: _loaded("multiprocessing").get_start_method(allow_none=True),
         lambda method: importlib.import_module("multiprocessing").set_start_method(method, force=True),
     ),
+    ("lazy imports", lambda: vars(sys)["get_lazy_imports"](), lambda it: vars(sys)["set_lazy_imports"](it)),
     ("csv field", csv.field_size_limit, csv.field_size_limit),
     ("locale", lambda: locale.setlocale(locale.LC_ALL), lambda it: locale.setlocale(locale.LC_ALL, it)),
 ]

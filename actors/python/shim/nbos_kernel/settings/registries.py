@@ -17,10 +17,11 @@ import types
 from collections.abc import Callable
 from typing import Any
 
-from nbos_kernel.compat import stdlib, tables
+from nbos_kernel.compat import lazy_imports, stdlib, tables
 from nbos_kernel.internal.objects.by_class import module_name
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.pins import Placeholder
+from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.settings.decimals import DecimalContext
 from nbos_kernel.settings.holders import is_plain
 from nbos_kernel.settings.module_table import ModuleTable
@@ -172,12 +173,29 @@ class Signals(Setting):
                 signal.signal(number, handler)
 
 
+class LazySubmodules(Setting):
+    """After ``lazy import a.b``, Python loads ``b`` when the package ``a`` is asked for it, also through another variable."""
+
+    key = PLACE_PREFIX + "registry:sys.lazy_modules"
+    unasked = False
+
+    def look(self, scope: Scope) -> None:
+        new = {it for it in scope.names & getattr(sys, "lazy_modules", set()) if "." in it}.difference(self._now)
+        if new and not Context.has_older_nodes:
+            self._now = (*self._now, *sorted(new))
+
+    def write(self, value: tuple[str, ...]) -> None:
+        for name in value:
+            lazy_imports.proxy_for(lazy_imports.Import(name, False, ()))
+
+
 def registries() -> list[Setting]:
     return [
         Listed("gc.callbacks", lambda: gc.callbacks),
         Finders("sys.meta_path", lambda: sys.meta_path),
         Listed("sys.path_hooks", lambda: sys.path_hooks),
         ModuleTable(),
+        LazySubmodules(),
         AbstractBases(),
         Copyreg(),
         ExitCalls(),

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from types import CodeType
 from typing import Any, NamedTuple
 
-from nbos_kernel.objects.bytecode import code_names
+from nbos_kernel.objects.bytecode import code_names, instructions
 
 
 class Use(enum.Enum):
@@ -38,7 +38,6 @@ CALLED = "()"
 
 _NOISE = frozenset("EXTENDED_ARG PUSH_NULL PRECALL KW_NAMES RESUME NOP NOT_TAKEN".split())
 _GLOBALS = frozenset({"LOAD_NAME", "LOAD_GLOBAL"})
-_CONSTANTS = frozenset({"LOAD_CONST", "LOAD_SMALL_INT"})
 _BINDS = frozenset({"STORE_NAME", "STORE_GLOBAL"})
 _ATTRIBUTES = frozenset({"LOAD_ATTR", "LOAD_METHOD"})
 _SETS = frozenset({"STORE_ATTR", "DELETE_ATTR"})
@@ -46,6 +45,8 @@ _CALLS = frozenset("CALL CALL_KW CALL_METHOD CALL_FUNCTION CALL_FUNCTION_KW".spl
 _IMPORT = dis.opmap["IMPORT_NAME"]
 _RETURNS = re.compile(b"[%s]" % re.escape(bytes(it for name, it in dis.opmap.items() if name.startswith("RETURN_"))))
 _WITH_CONSTANT = frozenset(map(dis.opmap.get, ("LOAD_CONST", "RETURN_CONST")))
+# Since Python 3.15, these two bytes load None in any code.
+_NONE = compile("None", "<nbos>", "eval").co_code[-4:-2]
 _NEW_LOCALS = 2  # CO_NEWLOCALS: the code of a function, and not that of a class
 
 Steps = list[dis.Instruction]
@@ -64,7 +65,7 @@ def parts(code: CodeType) -> Iterator[CodeType]:
 def steps_of(code: CodeType) -> Steps:
     """The instructions that matter. Python 3.13 joins two with local variables into one, which is taken apart."""
     steps: Steps = []
-    for it in dis.get_instructions(code):
+    for it in instructions(code):
         if type(it.argval) is tuple and "_FAST" in it.opname:
             steps += [it._replace(opname=op, argval=name) for op, name in zip(re.findall("[A-Z]+_FAST", it.opname), it.argval)]
         elif it.opname not in _NOISE:
@@ -117,7 +118,7 @@ def _chain(module: str | None, names: tuple[str, ...], steps: Steps, at: int) ->
     if _copies(step) and steps[at + 1].opname == "LOAD_ATTR":  # a.b += 1
         return Chain(module, (*names, steps[at + 1].argval), Use.SET)
     end = at
-    while steps[end].opname in _CONSTANTS or steps[end].opname in _GLOBALS or steps[end].opname.startswith("LOAD_FAST"):
+    while steps[end].opname == "LOAD_CONST" or steps[end].opname in _GLOBALS or steps[end].opname.startswith("LOAD_FAST"):
         end += 1
     if steps[end].opname in _CALLS and steps[end].arg == end - at - steps[end].opname.endswith("_KW"):
         arguments = tuple(it.argval for it in steps[at:end] if it.opname in _GLOBALS)
@@ -142,6 +143,8 @@ def returns_nothing(code: CodeType) -> bool:
     operations, arguments = code.co_code[::2], code.co_code[1::2]
     for end in _RETURNS.finditer(operations):
         at = end.start() - (operations[end.start()] not in _WITH_CONSTANT)
+        if operations[at] not in _WITH_CONSTANT and (operations[at], arguments[at]) == tuple(_NONE):
+            continue
         index = arguments[at] + (arguments[at - 1] << 8 if operations[at - 1] == dis.EXTENDED_ARG else 0)
         if operations[at] not in _WITH_CONSTANT or code.co_consts[index] is not None:
             return False

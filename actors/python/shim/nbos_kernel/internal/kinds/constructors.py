@@ -7,7 +7,6 @@ An object that the library holds is written only if the library has held the ori
 from __future__ import annotations
 
 import copyreg
-import dis
 import gc
 import sys
 import weakref
@@ -19,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 from nbos_kernel.internal.kinds import hook_calls
 from nbos_kernel.internal.objects import by_class, layouts
 from nbos_kernel.kinds import instances
-from nbos_kernel.objects import rebuild
+from nbos_kernel.objects import bytecode, rebuild
 from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.objects.kind import Call
 from nbos_kernel.stored import stored
@@ -96,9 +95,9 @@ def _initial(cls: Any) -> Attributes:
     found = {}
     for base in reversed(cls.__mro__):
         for method in (it for it in (base.__new__, base.__init__) if type(it) is FunctionType):
-            steps = list(dis.get_instructions(method))
+            steps = bytecode.instructions(method.__code__)
             for load, store in zip(steps, steps[2:]):
-                if load.opname in ("LOAD_CONST", "LOAD_SMALL_INT") and store.opname == "STORE_ATTR":
+                if load.opname == "LOAD_CONST" and store.opname == "STORE_ATTR":
                     found[store.argval] = load.argval
     return found
 

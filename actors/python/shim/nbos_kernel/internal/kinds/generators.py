@@ -102,7 +102,7 @@ def unstarted(form: tuple[Any, ...], code: CodeType, home: _Home, name: str, qua
         raise RuntimeError("the generator was begun by another version of Python")
     names = vars(TRACKED.made(*home)) if isinstance(home, tuple) else home
     function = rebuild.function(code, name, tuple(CellType() for _ in code.co_freevars), names)
-    made = function(*[None] * code.co_argcount, **dict.fromkeys(code.co_varnames[code.co_argcount :][: code.co_kwonlyargcount]))
+    made = function(*[()] * code.co_argcount, **dict.fromkeys(code.co_varnames[code.co_argcount :][: code.co_kwonlyargcount]))
     made.__qualname__ = qualified
     return made
 

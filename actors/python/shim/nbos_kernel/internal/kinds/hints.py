@@ -5,16 +5,17 @@ A look must not evaluate them: their names may not exist yet, or may still chang
 
 from __future__ import annotations
 
+import dis
 import gc
 import sys
 import typing
 from collections.abc import Iterable
-from types import CellType, FunctionType
+from types import CellType, CodeType, FunctionType
 from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.compat import cloudpickle
 from nbos_kernel.objects import rebuild
-from nbos_kernel.objects.bytecode import code_names
+from nbos_kernel.objects.bytecode import code_names, instructions
 from nbos_kernel.objects.kind import Call, Found, Kind
 from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.stored import stored
@@ -88,7 +89,8 @@ class Alias(Kind):
     def reduce(self, pickler: StatePickler, alias: Any) -> Any:
         if _is_of_a_library(alias) or rebuild.Context.has_older_nodes:
             return pickler.ordinary(alias)
-        return _later(type_alias, (alias.__name__, alias.__module__, alias.__type_params__), {"__value__": _value_of(alias)})
+        arguments = alias.__name__, alias.__module__, alias.__type_params__, *[it for it in _names(alias) if it != alias.__name__]
+        return _later(type_alias, arguments, {"__value__": _value_of(alias)})
 
     def digest(self, alias: Any) -> Found:
         return f"alias {alias.__name__} {alias.__type_params__}", []
@@ -123,8 +125,13 @@ def _functions(it: Any) -> list[FunctionType]:
     return [part for part in gc.get_referents(it) if type(part) is FunctionType]
 
 
+def _names(alias: Any) -> tuple[str, str]:
+    """An alias has a qualified name since Python 3.15."""
+    return alias.__name__, getattr(alias, "__qualname__", alias.__name__)
+
+
 def _value_of(alias: Any) -> tuple[Any, Any]:
-    own = [it for it in gc.get_referents(alias) if it is not alias.__name__ and it is not alias.__type_params__]
+    own = [it for it in gc.get_referents(alias) if id(it) not in map(id, (*_names(alias), alias.__type_params__))]
     return _source(own[0], "__value__") if len(own) == 1 and type(own[0]) is FunctionType else (None, alias.__value__)
 
 
@@ -145,10 +152,14 @@ def _scope(parts: Parts, module: str) -> dict[str, Any]:
 
 
 @stored("rebuild.type_alias")
-def type_alias(parts: Parts, name: str, module: str, parameters: tuple[Any, ...]) -> Any:
+def type_alias(parts: Parts, name: str, module: str, parameters: tuple[Any, ...], qualified: str = "") -> Any:
+    """The statement's first None stands for its parameters. The alias takes its qualified name from the function for its value."""
     code, scope = compile("type made = _part_('__value__')", _MADE_HERE, "exec"), _scope(parts, module)
-    constants = {"made": name, None: parameters or None}
-    exec(code.replace(co_consts=tuple(constants.get(it, it) for it in code.co_consts)), scope)
+    names: dict[str, Any] = {"co_qualname": qualified or name}
+    constants = [it.replace(**names) if type(it) is CodeType else name if it == "made" else it for it in code.co_consts]
+    steps, at = bytearray(code.co_code), next(it.offset for it in instructions(code) if it.opname == "LOAD_CONST" and it.argval is None)
+    steps[at : at + 2] = dis.opmap["LOAD_CONST"], len(constants)
+    exec(code.replace(co_code=bytes(steps), co_consts=(*constants, parameters or None)), scope)
     return scope.pop("made")
 
 

@@ -22,7 +22,7 @@ from typing import Any, NamedTuple
 from nbos_kernel.internal.objects import by_class, folding, layouts
 from nbos_kernel.internal.objects.by_class import module_name
 from nbos_kernel.kinds import instances
-from nbos_kernel.objects import rebuild, survey
+from nbos_kernel.objects import bytecode, rebuild, survey
 from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.settings import statements
@@ -125,7 +125,7 @@ def _forces_and_passes(cls: Any) -> set[Any] | None:
 
 
 def _steps(code: CodeType) -> list[dis.Instruction]:
-    return [it for it in dis.get_instructions(code) if it.opname not in ("EXTENDED_ARG", "PRECALL")]
+    return [it for it in bytecode.instructions(code) if it.opname not in ("EXTENDED_ARG", "PRECALL")]
 
 
 def _alters(code: CodeType) -> bool:

@@ -195,6 +195,8 @@ def _by_size(cls: Any) -> Layout:
     sort, atom = (Sort.INSTANCE, _SORTS[base]) if base in (str, int, float) else (_SORTS[base], Sort.OTHER)
     if sort < Sort.INSTANCE or cls.__itemsize__ != base.__itemsize__ or any(_nearest(cls, it) is not slots[it] for it in slots):
         return _OTHER
+    if sort is Sort.TUPLE and slots:
+        return _OTHER  # the scanner would take the slots, which a tuple can have since Python 3.15, for items
     has_own_hash = all(_nearest(cls, "__hash__") is not it for it in (None, base.__hash__))
     return Layout(sort, True, has_own_hash, cls.__dictoffset__ != 0, tuple(slots), atom=atom)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import io
 import operator
 import pickle
@@ -91,6 +92,14 @@ class Loaded:
         self._put(4, orders.fill)
         self._put(5, orders.freeze)
         self._put(7, _raw)
+        # Python 3.15 keeps the places after a gap in a dictionary, which only the collector shows.
+        self._put(_NODES - 1, None)
+        self._after_gap = next((it for it in gc.get_referents(self.unpickler) if type(it) is dict and _NODES - 1 in it), {})
+
+    def memo(self) -> dict[int, Any]:
+        """The places are in their order."""
+        found: dict[int, Any] = self.unpickler.memo.copy()
+        return dict(sorted((self._after_gap | found).items(), key=operator.itemgetter(0))) if self._after_gap else found
 
     def update(self, blocks: dict[int, _Part], pieces: dict[int, list[_Part]]) -> bool:
         """False, with nothing changed, if a node would have to go or to be replaced."""
@@ -99,7 +108,7 @@ class Loaded:
         again = changed.keys() & old.keys()
         if not old.keys() <= blocks.keys() or not all(blocks[block].only_adds_to(old[block]) for block in again):
             return False
-        memo = self.unpickler.memo.copy() if again else {}
+        memo = self.memo() if again else {}
         nodes = [memo[at] for block in again for at in range(_NODES + block * BLOCK, _NODES + (block + 1) * BLOCK) if at in memo]
         layouts = {cls: to_copy(cls, is_trusted=True) for cls in set(map(type, nodes))}
         if not all(it.sort for it in layouts.values()):

@@ -5,6 +5,7 @@ A library knows its marker by identity, so a marker travels by its name. Its cla
 
 from __future__ import annotations
 
+import builtins
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
@@ -14,6 +15,8 @@ from typing import Any
 from nbos_kernel.compat import cloudpickle
 from nbos_kernel.objects.originals import ORIGINALS
 
+# Python 3.15 has a class for them.
+CLASSES = frozenset({object, getattr(builtins, "sentinel", object)})
 _searched: set[str] = set()
 _places: dict[int, tuple[str, str]] = {}
 
@@ -43,8 +46,8 @@ def _is_library(home: Any) -> bool:
 
 def _markers(module: ModuleType, home: str) -> Iterator[tuple[str, object]]:
     for name, value in list(vars(module).items()):
-        if type(value) is object:
+        if type(value) in CLASSES:
             yield name, value
         elif issubclass(type(value), type) and (own := type.__getattribute__(value, "__dict__")).get("__module__") == home:
-            if object in map(type, list(own.values())):
-                yield from ((f"{name}.{key}", it) for key, it in list(own.items()) if type(it) is object)
+            if not CLASSES.isdisjoint(map(type, list(own.values()))):
+                yield from ((f"{name}.{key}", it) for key, it in list(own.items()) if type(it) in CLASSES)

@@ -30,7 +30,7 @@ from packaging.utils import canonicalize_name
 
 _SHIM = Path(__file__).parents[3]
 # The kernel supports these versions of Python 3.
-_MINORS = range(10, 15)
+_MINORS = range(10, 16)
 _SUPPORTED = f"3.{_MINORS[0]} to 3.{_MINORS[-1]}"
 # uv prints these lines when nothing has changed, too.
 _ROUTINE = re.compile(r"(Resolved|Audited|Checked) .*in [\d.]+m?s|Using C?Python |warning: No `requires-python`|\s*$")

@@ -123,6 +123,8 @@ class Calls:
         if is_run or self._own.is_own(frame.f_globals):
             if code not in self._setters:
                 self._meet(frame)
+                if is_run and _is_own_file(code.co_filename):
+                    self.renew()  # the way to a file, as through ``%run``, can take most of the events
             if self._setters[code] or _defines(code):
                 self._callers[id(frame)] = self._setters[code]
         elif not code.co_filename.startswith("<frozen importlib") and (setters is None or self._is_at(setters, code, caller)):

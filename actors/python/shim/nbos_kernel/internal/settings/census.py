@@ -23,7 +23,7 @@ from typing import Any, NamedTuple
 
 from nbos_kernel.compat import tables
 from nbos_kernel.compat.numpy import global_generator
-from nbos_kernel.internal.objects import scanner
+from nbos_kernel.internal.objects import markers, scanner
 from nbos_kernel.internal.settings import contents
 from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.objects.libraries import KNOWN, library_of
@@ -43,7 +43,7 @@ _WITH_DATA, _OF_TABLES = (DATA, LENGTH), (ITEM, CONTENT)
 _WEAK = weakref.WeakKeyDictionary
 # An instance of these classes is no holder of options, but may get a row.
 _OTHERS = frozenset(
-    map(id, (tuple, object, itertools.count, MethodWrapperType, functools.partial, map, GeneratorType, holders.CACHED, _WEAK))
+    map(id, (tuple, *markers.CLASSES, itertools.count, MethodWrapperType, functools.partial, map, GeneratorType, holders.CACHED, _WEAK))
 )
 
 
@@ -339,7 +339,7 @@ def _parts(it: Any) -> list[tuple[str, Any]]:
         return [(ATTRIBUTE, gc.get_referents(type.__getattribute__(it, "__dict__"))[0])] if library_of(it) else []
     if cls is ModuleType:
         return [(ATTRIBUTE, vars(it))]
-    if cls is object:
+    if cls in markers.CLASSES:
         return [(ATTRIBUTE, None)]  # a marker, which needs only a path
     if cls is FunctionType:
         ways = (CELL, it.__closure__), (ATTRIBUTE, vars(it) if _names_itself(it) else None), (STATE, holders.count_in(it) and it)

@@ -15,7 +15,7 @@ from contextlib import suppress
 from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any
 
-from nbos_kernel.compat import stdlib
+from nbos_kernel.compat import lazy_imports, stdlib
 from nbos_kernel.internal.settings import makers
 from nbos_kernel.internal.settings.aliases import Aliases
 from nbos_kernel.internal.settings.calls import Calls
@@ -142,6 +142,7 @@ class Observer:
         """This code of the statement is about to run."""
         if self._calls is None:
             return
+        _resolve_lazy_imports(pieces)
         self._glance.add(pieces)
         self._calls.expect(pieces)
         self._held = self._held or HeldCode(self._namespace, self.held_by)
@@ -309,6 +310,7 @@ class Observer:
         if is_asked and not self._is_import and self.code is not None and name in sys.modules:
             self._follow(self.code)
             pieces = [it for it in self._own.pieces.values() if id(it.space) == self._importer]
+            _resolve_lazy_imports(pieces)
             self._glance.add(pieces, is_again=True)
             pieces += () if self._held is None else self._held.again(self._importer)
             self.widen(self._own.scope(pieces), True)
@@ -318,7 +320,7 @@ class Observer:
         self._has_imported |= is_asked
         if not self._is_import:
             if is_asked:
-                self._use([name])
+                self._use([name], sys.modules)
             if self.used:
                 self._is_armed = self._has_run = True
                 self.settle()
@@ -359,6 +361,11 @@ class Observer:
     def _path_of(self, value: Any) -> holders.Path | None:
         row = self.census.rows.get(id(value))
         return None if row is None or row.anchor is not None else row.path()
+
+
+def _resolve_lazy_imports(pieces: list[Piece]) -> None:
+    for it in pieces:
+        lazy_imports.resolve_loaded(it.space, it.code.co_names)
 
 
 def _is_installed(package: str) -> bool:

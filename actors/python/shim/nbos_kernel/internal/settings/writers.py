@@ -123,7 +123,7 @@ def _is_tested(steps: Steps, at: int) -> bool:
 
 
 def _is_one(step: dis.Instruction) -> bool:
-    return step.opname in ("LOAD_CONST", "LOAD_SMALL_INT") and step.argval == 1
+    return step.opname == "LOAD_CONST" and step.argval == 1
 
 
 def sign_of(step: dis.Instruction) -> str | None:
