@@ -25,6 +25,7 @@ pub use self::ports::{FoundPorts, Ports};
 pub(crate) use self::scaling::Provider;
 pub(crate) use self::schema::Config;
 pub use self::sections::Durability;
+pub(crate) use self::sections::PythonSection;
 pub use crate::released::{
     CellSettings, ClusterConfig, ClusterSettings, ClusterTable, GatewaySettings, KernelSettings, KubernetesSettings,
     Loaded, NodeSettings, NodeTable, Parts, PythonTable, Settings, SlurmSettings, UpgradeSettings, load, load_here,

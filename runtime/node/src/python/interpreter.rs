@@ -9,18 +9,19 @@ use serde::Deserialize;
 
 use super::error::Error;
 
-/// Oldest and newest version with wheels of everything pinned.
+/// Oldest and newest version with wheels of the default `[python] packages`.
 const MIN_VERSION: (u32, u32) = (3, 10);
 const MAX_VERSION: (u32, u32) = (3, 14);
 
 /// Names tried in `PATH`, in this order; a machine's `python3` may be too old or too new while another one stands beside it.
-const NAMES: [&str; 6] = [
+const NAMES: [&str; 7] = [
     "python3",
     "python3.14",
     "python3.13",
     "python3.12",
     "python3.11",
     "python3.10",
+    "python3.15",
 ];
 
 /// Packages that the shim imports: name, first supported version, first one that is not. `.ci/python` runs the shim's tests with
@@ -81,7 +82,7 @@ pub(super) struct Interpreter {
 
 impl Interpreter {
     /// The first interpreter of a `PATH` that a private environment can be made with. One that is newer than the wheels is taken
-    /// where there is no other: its packages are then built from source. If there is none, what is wrong with the first one found.
+    /// only where there is no other, so that a cluster keeps its Python and its libraries. If there is none, what is wrong with the first one found.
     pub(super) fn find(path: &OsStr) -> Result<Self, Error> {
         let (mut refused, mut newer) = (None, None);
         for name in NAMES {
@@ -206,7 +207,7 @@ impl Interpreter {
         format!("{}-{major}.{minor}.{patch}", self.implementation)
     }
 
-    fn has_wheels(&self) -> bool {
+    pub(super) fn has_wheels(&self) -> bool {
         (self.version.0, self.version.1) <= MAX_VERSION
     }
 

@@ -98,6 +98,9 @@ fn search_takes_the_first_suitable_one() {
 #[test]
 fn search_prefers_one_that_the_pinned_packages_have_wheels_for() {
     let dir = tempfile::tempdir().unwrap();
+    fake(dir.path(), "python3.15", "3, 15, 1", "null", "");
+    assert_eq!(Interpreter::find(dir.path().as_os_str()).unwrap().version, (3, 15, 1));
+
     fake(dir.path(), "python3", "3, 15, 0", "null", "");
     let newest = Interpreter::find(dir.path().as_os_str()).unwrap();
     assert_eq!(newest.version, (3, 15, 0));

@@ -87,6 +87,8 @@ impl PythonEnv {
             Some(version) => Interpreter::of_version(&path, version)?,
             None => Interpreter::find(&path)?,
         };
+        let newer = requirements.for_newer_python().filter(|_| !base.has_wheels());
+        let requirements = newer.as_ref().unwrap_or(requirements);
         let variable = |name: &str| std::env::var_os(name);
         let root = venv::cache_root(&variable, dir)?;
         Ok(Self {

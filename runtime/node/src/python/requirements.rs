@@ -4,6 +4,15 @@ use std::path::Path;
 
 use super::error::Error;
 use super::shim;
+use crate::config::PythonSection;
+
+/// These have wheels for Python 3.15. The default list itself stays, because all nodes must agree on it during an upgrade.
+const NEWER: [(&str, &str); 4] = [
+    ("numpy==", "2.6.0"),
+    ("pandas==", "3.1.2"),
+    ("scikit-learn==", "1.10.0"),
+    ("matplotlib==", "3.11.2"),
+];
 
 /// pip requirements, one a line: the shim's own, then those of `[python] packages`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +46,19 @@ impl Requirements {
                 .map(|line| settled(line, beside)),
         );
         Ok(())
+    }
+
+    /// The list that stands for the default one on a Python that is too new for it. An admin's own list has none.
+    pub(super) fn for_newer_python(&self) -> Option<Self> {
+        if *self != Self::new(&PythonSection::default().packages) {
+            return None;
+        }
+        let mut lines = self.lines.clone();
+        for (name, version) in NEWER {
+            lines.retain(|line| !line.starts_with(name));
+            lines.push(format!("{name}{version}"));
+        }
+        Some(Self { lines })
     }
 
     pub(super) fn count(&self) -> usize {
@@ -169,5 +191,16 @@ mod tests {
             "{}",
             some.text()
         );
+    }
+
+    #[test]
+    fn only_the_default_list_gets_newer_versions() {
+        let mut packages = PythonSection::default().packages;
+        let text = Requirements::new(&packages).for_newer_python().unwrap().text();
+        let of_numpy: Vec<_> = text.lines().filter(|line| line.starts_with("numpy")).collect();
+        assert_eq!(of_numpy, ["numpy==2.6.0"]);
+        assert!(text.contains("ipykernel==") && text.contains("tqdm==4.67.1"));
+        packages.push("polars".into());
+        assert_eq!(Requirements::new(&packages).for_newer_python(), None);
     }
 }
