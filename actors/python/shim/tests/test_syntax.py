@@ -10,8 +10,9 @@ CASES = [
     (
         12,
         "type V[T] = list[T]",
-        "V.__value__ == list[V.__type_params__[0]] and repr(V[int]).endswith('V[int]') and V.__module__ == __name__",
+        "V.__value__ == list[V.__type_params__[0]] and V.__module__ == '__main__'",
     ),
+    (12, "", f"repr(V[int]) == {'__main__.V[int]' if sys.version_info >= (3, 15) else 'V[int]'!r}"),
     (12, "type Tree = list[Tree] | Later", "Tree.__value__ == list[Tree] | Later"),
     (12, "type Seen = list[Seen] | unit; Seen.__value__", "Seen.__value__ == list[Seen] | int"),
     (12, "type Unseen = unit", "Unseen.__value__ is float"),
