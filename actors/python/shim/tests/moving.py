@@ -25,11 +25,11 @@ class Moving:
         self.notices: list[str] = []
         self._env = env
         self._children: list[Child] = []
-        self.here, self.there = self._start(), self._start()
+        self.here, self.there = self.start(), self.start()
 
-    def _start(self) -> Child:
+    def start(self, **env: str) -> Child:
         host = f"h{len(self._children) + 1}"
-        self._children.append(Child(host, cwd=self.directory, deadline=DEADLINE, more_env={"NBOS_HOST": host, **self._env}))
+        self._children.append(Child(host, cwd=self.directory, deadline=DEADLINE, more_env={"NBOS_HOST": host, **self._env, **env}))
         return self._children[-1].ready()
 
     def attempt(self, code: str) -> Result:
@@ -66,7 +66,7 @@ class Moving:
         for entry in self.manifest.pinned.values():
             if entry["home"] == self.here.host:
                 entry["home"] = ""
-        self.here = self._start()
+        self.here = self.start()
         assert self.manifest.restore(self.here) == []
 
     def pinned(self) -> list[str]:

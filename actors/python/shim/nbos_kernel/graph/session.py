@@ -49,7 +49,7 @@ from nbos_kernel.settings.history import History
 from nbos_kernel.settings.hooks import hooks
 from nbos_kernel.settings.imports import Imports
 from nbos_kernel.settings.ipython_objects import Parts
-from nbos_kernel.settings.jax_options import JaxConfig, JaxTrees
+from nbos_kernel.settings.jax_options import JaxConfig, JaxDevices, JaxTrees
 from nbos_kernel.settings.libraries import libraries
 from nbos_kernel.settings.library_state import HELD, LibraryState
 from nbos_kernel.settings.magics import NotebookMagics
@@ -82,7 +82,7 @@ class Session:
         patches = Patches(self.namespace)
         self.libraries = LibraryState(shell, self.why_it_stays, lambda: self.groups.owner, self._with_pins, lambda: self.chunks.check())
         self.libraries.listen(patches)
-        of_libraries = [*libraries(), KerasSeed(), JaxTrees(self.libraries), self.libraries]
+        of_libraries = [*libraries(), KerasSeed(), JaxDevices(), JaxTrees(self.libraries), self.libraries]
         self.places = Places([Modules(), patches, Tables(patches), Logging(), *registries(), *of_libraries, Pyplot()])
         # The environment and sys.path are changes already; everything else is sent once, so that replicas start alike.
         self.ambient_seen: dict[str, Any] = {}

@@ -1,16 +1,23 @@
-"""jax: arrays keep their type of numbers, whatever ``jax_enable_x64`` says where they are loaded."""
+"""jax: arrays keep their type of numbers and their devices, whatever jax's options say where they are loaded.
+
+A device is known by its platform and its position there, because a cell sees whichever GPUs it has as the first ones.
+"""
 
 from __future__ import annotations
 
+import functools
 import pickle
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import numpy
 
 from nbos_kernel.kinds.pickle_hooks import set_whole
-from nbos_kernel.objects.kind import Call, Kind
+from nbos_kernel.objects.digests import Shown
+from nbos_kernel.objects.kind import Kind, Sharing
+from nbos_kernel.objects.pins import PinnedError, Recipe, absent
 from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.stored import stored
 
@@ -18,8 +25,6 @@ if TYPE_CHECKING:
     from nbos_kernel.graph.pickler import StatePickler
 
 _WIDE = frozenset({"float64", "int64", "uint64", "complex128"})
-# The hook copies an array, which is soon done for fewer bytes.
-_LARGE = 1 << 16
 
 
 class Array(Kind):
@@ -28,9 +33,12 @@ class Array(Kind):
     def reduce(self, pickler: StatePickler, array: Any) -> Any:
         if array.is_deleted() and not Context.has_older_nodes:  # a function with `donate_argnums` has used it up
             return wide, (deleted, (array.shape, array.dtype))
-        if array.nbytes >= _LARGE and not array.weak_type and len(array.sharding.device_set) == 1:
-            content = Call(numpy.ndarray, array.shape, array.dtype, pickle.PickleBuffer(_bytes_of(array)))
-            return wide, (sys.modules["jax"].device_put, (Call(numpy.array, content),))
+        if not Context.has_older_nodes:
+            key = "sharding", array.sharding
+            if key not in pickler.made:
+                pickler.made[key] = pickler.apart(array.sharding)
+            content = pickle.PickleBuffer(_bytes_of(array))
+            return placed, (content, array.shape, array.dtype, array.weak_type, pickler.made[key], array.committed)
         reduced = pickler.ordinary(array)
         return (wide, reduced) if len(reduced) == 2 and reduced[0].__module__.startswith("jax") and array.dtype.name in _WIDE else reduced
 
@@ -41,6 +49,24 @@ class Array(Kind):
 def _bytes_of(array: Any) -> Any:
     """On the CPU these are the array's own. Of an array on a GPU jax keeps a copy."""
     return numpy.asarray(array).ravel().view("u1")
+
+
+class Placement(Shown):
+    """These cannot change, so arrays that have one in common need not travel together."""
+
+    types: tuple[str, ...] = ("jax._src.mesh.Mesh", "jaxlib._jax.Sharding", "jaxlib.xla_extension.Sharding")
+
+    def sharing(self, cls: type) -> Sharing:
+        return Sharing.NOTHING
+
+
+class Device(Placement):
+    types = ("jaxlib._jax.Device", "jaxlib.xla_extension.Device")
+
+    def reduce(self, pickler: StatePickler, it: Any) -> Any:
+        if Context.has_older_nodes:
+            return pickler.ordinary(it)
+        return device, (it.platform, sys.modules["jax"].devices(it.platform).index(it))
 
 
 class Compiled(Kind):
@@ -64,6 +90,37 @@ def deleted(shape: tuple[int, ...], dtype: Any) -> Any:
     array = jax.device_put(numpy.zeros(shape, dtype))
     array.delete()
     return array
+
+
+@stored("jaxlib.device")
+def device(platform: str, position: int) -> Any:
+    import jax
+
+    with suppress(RuntimeError, IndexError):
+        return jax.devices(platform)[position]
+    return absent(f"{platform}:{position}", "Device", "this cell has no such device", Recipe(device, (platform, position)))
+
+
+@stored("jaxlib.placed")
+def placed(content: Any, shape: tuple[int, ...], dtype: Any, is_weak: bool, sharding: bytes, is_committed: bool) -> Any:
+    """A process that lacks the array's devices, as under ``%%gpu 0``, has it on its first one."""
+    import jax
+
+    values = numpy.array(numpy.ndarray(shape, dtype, content))
+    where = _sharding(sharding)
+    devices = list(where.device_set) if where else jax.local_devices()[:1]
+    with jax.default_device(devices[0]):
+        array = wide(jax.device_put, (values, where if is_committed or devices[1:] else None))
+    if is_weak:
+        array.aval = array.aval.update(weak_type=True)
+    return array
+
+
+@functools.lru_cache(64)
+def _sharding(pickled: bytes) -> Any:
+    with suppress(TypeError, PinnedError):
+        return pickle.loads(pickled)
+    return None
 
 
 @stored("jaxlib.wide")

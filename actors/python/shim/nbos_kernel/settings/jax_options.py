@@ -1,4 +1,4 @@
-"""jax: its configuration, and the classes of the notebook that it takes for trees. Both are in compiled code."""
+"""jax: its configuration, its default devices, and the classes of the notebook that it takes for trees. All are in compiled code."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ import sys
 from typing import Any
 
 from nbos_kernel.objects.classify import ATOMS, is_a
+from nbos_kernel.objects.pins import Placeholder
+from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.settings.library import Library
 from nbos_kernel.settings.library_state import PREFIX, LibraryState
 from nbos_kernel.settings.modules import is_made_here
@@ -44,6 +46,26 @@ class JaxConfig(Setting):
         for name, it in value.items():
             if name in here and here[name] != it:
                 config.update(name, it)
+
+
+class JaxDevices(Library):
+    """The default device and the mesh of ``jax.set_mesh``, which decide where new arrays lie."""
+
+    key, module = PREFIX + "jax:devices", "jax"
+    unasked = False
+
+    def differences(self, jax: Any) -> tuple[Any, ...]:
+        device, mesh = jax.config.jax_default_device, jax.sharding.get_mesh() if hasattr(jax, "set_mesh") else None
+        found = None if isinstance(device, str) else device, None if mesh is None or mesh.empty else mesh
+        return () if Context.has_older_nodes or found == (None, None) else found
+
+    def write(self, value: tuple[Any, ...]) -> None:
+        jax = importlib.import_module("jax")
+        device, mesh = (None if type(it) is Placeholder else it for it in value or (None, None))
+        if device is not None or not isinstance(jax.config.jax_default_device, str):
+            jax.config.update("jax_default_device", device)
+        if hasattr(jax, "set_mesh"):
+            jax.set_mesh(mesh)
 
 
 class JaxTrees(Library):
