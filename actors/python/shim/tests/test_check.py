@@ -55,6 +55,15 @@ def make_honest(data, last):
     if data[-1] != last: raise ValueError("damaged")
     return Honest(data)
 
+class Cached(Mortal):
+    instances = {}
+    def __reduce__(self): return cached, (self.root,)
+
+def cached(root):
+    made = Cached.instances.setdefault(key := f"{root} {os.getpid()}", Cached())
+    vars(made).update({"root": root, "_key": key, "_mode": "r", **vars(made)})
+    return made
+
 class Waits:
     def __reduce__(self): return wait, ()
 
@@ -314,3 +323,10 @@ kept = Keeps('e', [lambda: 5])
         assert session.pinned() == ["builtin", "function", "method"]
         assert session.run("bare.name(), kept.context()[0]()") == "('a', 5)"
         assert "function<references to <lambda>> is missing there" in "".join(session.notices)
+
+
+def test_the_key_of_an_object_in_its_class_s_cache_may_differ_and_no_other_text(tmp_path):
+    with checked(tmp_path) as session:
+        session.run("usual, changed = shady.cached('a'), shady.cached('b'); changed._mode = 'w'")
+        session.move()
+        assert session.pinned() == ["changed"] and session.run("usual is shady.cached('a')") == "True"

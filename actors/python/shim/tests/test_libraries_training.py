@@ -164,7 +164,7 @@ def test_a_notebook_is_quiet_and_right_with_hand_overs(name: str) -> None:
         pytest.skip("its libraries are not installed")
     cells = NOTEBOOKS[name]
     expected = on_a_plain_kernel(cells)
-    with moving(HF_HUB_OFFLINE="1") as session:
+    with moving(HF_HUB_OFFLINE="1", NBOS_CHECK="on") as session:
         assert shown_with_moves(session, cells) == expected
         # The same process runs the notebook again, undisturbed; its libraries are loaded.
         assert [session.run(code) for code in cells] == expected

@@ -164,7 +164,8 @@ def shared_with_class(obj: Any, *others: Any) -> Any:
     name = next((name for base in cls.__mro__ if library_of(base) for name, it in vars(base).items() if it is own), None)
     if own is None or name is None or is_a(obj, dict):
         return None
-    return instances.instance, (cls, object), (name, own, *others), None, None, share_with_class
+    # The table itself may travel by its name, with only those entries that look like options.
+    return instances.instance, (cls, object), (name, dict(own), *others), None, None, share_with_class
 
 
 def _is_native(name: str, value: Any, hooks: Hooks) -> bool:

@@ -7,6 +7,7 @@ import os
 import pickle
 import random
 import sys
+import weakref
 from collections.abc import Iterator
 from contextlib import suppress
 from types import FunctionType, MemberDescriptorType
@@ -106,6 +107,7 @@ class Comparison:
             return None
         if text != node.text and not (is_cache and isinstance(copy, dict)):
             is_excused = (is_cache and not _UNFILLED.isdisjoint((text, node.text))) or (_is_address(text) and _is_address(node.text))
+            is_excused = is_excused or (cls is str and above is not None and _is_cached_under(above[2], copy, path))
             # The library's single object has its tables in each process, and the census copies what the notebook has put there.
             if cls is dict and above is not None and above[1] not in self._names and path.rpartition(".")[2].startswith("_"):
                 is_excused = is_excused or (_is_unique(above[2]) and above[2].__reduce_ex__(5)[1:] == ((),))
@@ -162,6 +164,13 @@ def _is_unique(copy: Any) -> bool:
             reduced = cls.__reduce_ex__(copy, 5)
             return isinstance(reduced, str) or reduced[0](*reduced[1]) is reduced[0](*reduced[1])
     return False
+
+
+def _is_cached_under(copy: Any, key: str, path: str) -> bool:
+    """Whether a private text is the key of the copy in its class's table of instances. fsspec makes it from the process id."""
+    cls, name = type(copy), path.rpartition(".")[2]
+    tables = (it for base in cls.__mro__ for it in vars(base).values() if type(it) in (dict, weakref.WeakValueDictionary))
+    return name.startswith("_") and name not in _stored_arguments(cls) and any(it.get(key) is copy for it in tables) and _is_unique(copy)
 
 
 def _is_argument(cls: Any, attribute: str, original: str | int | None) -> bool:
