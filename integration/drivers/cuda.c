@@ -407,6 +407,25 @@ CUresult cuMemFree_v2(CUdeviceptr pointer) {
     return result;
 }
 
+/* Triton needs these to start. It can then compile a kernel, and fails to load it. */
+CUresult cuCtxGetDevice(void) { return NOT_SUPPORTED; }
+CUresult cuCtxGetLimit(void) { return NOT_SUPPORTED; }
+CUresult cuCtxSetLimit(void) { return NOT_SUPPORTED; }
+CUresult cuDeviceGetAttribute(void) { return NOT_SUPPORTED; }
+CUresult cuFuncGetAttribute(void) { return NOT_SUPPORTED; }
+CUresult cuFuncSetAttribute(void) { return NOT_SUPPORTED; }
+CUresult cuFuncSetCacheConfig(void) { return NOT_SUPPORTED; }
+CUresult cuModuleGetFunction(void) { return NOT_SUPPORTED; }
+CUresult cuModuleLoadData(void) { return NOT_SUPPORTED; }
+CUresult cuModuleUnload(void) { return NOT_SUPPORTED; }
+CUresult cuPointerGetAttributes(void) { return NOT_SUPPORTED; }
+CUresult cuStreamIsCapturing(void) { return NOT_SUPPORTED; }
+
+CUresult cuGetErrorString(CUresult error, const char **text) {
+    *text = error == NOT_SUPPORTED ? "operation not supported" : "unknown error";
+    return SUCCESS;
+}
+
 /* The rest is for other processes: it works without a context, and on a process that does nothing itself. */
 
 struct search { int pid; char name[64]; };

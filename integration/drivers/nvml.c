@@ -98,6 +98,12 @@ nvmlReturn_t nvmlSystemGetCudaDriverVersion_v2(int *version) {
     return SUCCESS;
 }
 
+/* pynvml starts with this one. Its flags only say whether a machine without GPUs is an error. */
+nvmlReturn_t nvmlInitWithFlags(unsigned int flags) {
+    (void)flags;
+    return nvmlInit_v2();
+}
+
 nvmlReturn_t nvmlShutdown(void) {
     ASK(-1);
     starts--;

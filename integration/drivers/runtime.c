@@ -182,6 +182,14 @@ cudaError_t cudaGetDeviceProperties(struct cudaDeviceProp *properties, int devic
     return cudaSuccess;
 }
 
+/* torch asks for the clocks in this way, in kHz. */
+cudaError_t cudaDeviceGetAttribute(int *value, enum cudaDeviceAttr attribute, int device) {
+    TRY(check(device));
+    if (attribute != cudaDevAttrClockRate && attribute != cudaDevAttrMemoryClockRate) return last = cudaErrorInvalidValue;
+    *value = attribute == cudaDevAttrClockRate ? 1980000 : 2619000;
+    return cudaSuccess;
+}
+
 cudaError_t cudaDeviceCanAccessPeer(int *can, int device, int peer) {
     TRY(check(device));
     TRY(check(peer));
@@ -366,8 +374,16 @@ cudaError_t cudaDeviceGetStreamPriorityRange(int *least, int *greatest) {
 
 cudaError_t cudaStreamCreateWithPriority(cudaStream_t *stream, unsigned int flags, int priority) {
     TRY(use(current));
-    if (!(*stream = malloc(sizeof current))) return cudaErrorMemoryAllocation;
-    *(int *)*stream = current;
+    int *made = malloc(2 * sizeof *made);
+    if (!made) return cudaErrorMemoryAllocation;
+    made[0] = current, made[1] = priority;
+    *stream = (cudaStream_t)made;
+    return cudaSuccess;
+}
+
+cudaError_t cudaStreamGetPriority(cudaStream_t stream, int *priority) {
+    TRY(use(current));
+    *priority = end_of(stream, current).stream ? ((int *)stream)[1] : 0;
     return cudaSuccess;
 }
 

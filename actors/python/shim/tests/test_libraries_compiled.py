@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from bed import Notebook
 from beside import CRASH, MOVE, check_beside_plain, with_library
 from moving import Moving, moving
 from replica import Store
@@ -356,3 +357,10 @@ few = pa.table({'a': a, 'text': text, 'row': pa.StructArray.from_arrays([a, text
         session.run(making)
         stays_the_same(session, "few.to_pylist(), few.schema")
         assert int(session.run("few.get_total_buffer_size()")) < 1000 and session.notices == []
+
+
+def test_nvml_stays_started(notebook: Notebook) -> None:
+    needs("pynvml")
+    notebook.show("from pynvml import *; nvmlInit()")
+    notebook.move()
+    assert notebook.show("nvmlDeviceGetMemoryInfo(nvmlDeviceGetHandleByIndex(0)).total") == str(81559 << 20)

@@ -19,7 +19,7 @@ pub(crate) const CHECKOUT: &str = "@checkout";
 
 /// How the keys begin of the groups without variables that a process can take back in place: classes, IPython's own places, figures and the
 /// underscores; random generators; and records that no process holds. Of settings and of places in libraries it may not know the old values.
-const IN_PLACE: [&str; 18] = [
+const IN_PLACE: [&str; 19] = [
     IMPORTS,
     "@class:",
     "@place:ipython.",
@@ -29,6 +29,7 @@ const IN_PLACE: [&str; 18] = [
     "@numpy.random",
     "@torch.random",
     "@torch.cuda.random",
+    PEAKS,
     "@tensorflow.random",
     "@keras.names",
     CATEGORIES,
@@ -41,9 +42,10 @@ const IN_PLACE: [&str; 18] = [
 ];
 
 /// How the keys begin of the groups that can change when a cell only shows a value.
-const OF_OUTPUTS: [&str; 6] = [
+const OF_OUTPUTS: [&str; 7] = [
     "@last",
     "@place:ipython.outputs",
+    PEAKS,
     CATEGORIES,
     IMPORTS,
     OPENED,
@@ -59,6 +61,9 @@ const OPENED: &str = "@opened";
 
 /// The table in which polars numbers its categories. Later entries leave the numbers of earlier ones as they are.
 const CATEGORIES: &str = "@polars.categories";
+
+/// The peaks of torch's memory on GPUs, which any computation can raise.
+const PEAKS: &str = "@torch.cuda.peaks";
 
 const PACKAGE: &str = "@package:";
 

@@ -16,7 +16,7 @@ LIBRARY = Library(
             _C._get_warnAlways _C._len_torch_function_stack _C._set_grad_enabled _C.DisableTorchFunctionSubclass _GLOBAL_DEVICE_CONTEXT
             _C.DisableTorchFunction _tensor_str.PRINT_OPTS Tensor._indices Tensor._values
             UntypedStorage._new_with_weak_ptr _C._DisableTorchDispatch _C._DisableFuncTorch _C._to_dlpack _C._get_tracing_state
-            _C._set_tracing_state Tensor._is_zerotensor Tensor._version""",
+            _C._set_tracing_state Tensor._is_zerotensor Tensor._version _C._get_default_device""",
         "torch._dynamo": "optimize eval_frame.innermost_fn external_utils.wrap_inline",
         "torch.cuda": "_initialized _lazy_seed_tracker _queued_calls",
         "torch.distributed.distributed_c10d": "_world",
@@ -29,7 +29,7 @@ LIBRARY = Library(
         _torchdynamo_orig_backend""",
     files="""gpu/cuda.py gpu/sums.py gpu/torch_state.py kinds/tensor_device.py kinds/torch.py kinds/torch_history.py
         kinds/torch_memory.py settings/torch_options.py internal/gpu/arrivals.py internal/gpu/census.py internal/gpu/gate.py
-        internal/kinds/twins.py kinds/torch_compile.py kinds/torch_small.py internal/kinds/torch_structs.py""",
+        internal/kinds/twins.py kinds/torch_compile.py kinds/torch_small.py internal/kinds/torch_structs.py internal/gpu/peaks.py""",
 )
 
 

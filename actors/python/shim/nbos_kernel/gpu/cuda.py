@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import sys
+from contextlib import suppress
 from typing import Any
 
 from nbos_kernel.gpu.devices import Device, gpus
 from nbos_kernel.gpu.driver import DRIVER, is_lasting
 from nbos_kernel.gpu.offload import Failed
 from nbos_kernel.gpu.torch_state import TorchState
+from nbos_kernel.internal.gpu.choices import Choices
+from nbos_kernel.internal.gpu.peaks import Peaks
+from nbos_kernel.internal.kinds.twins import plainly
+from nbos_kernel.kinds.torch_cuda import EVENTS
 from nbos_kernel.settings.setting import Setting
 
 
@@ -16,7 +21,11 @@ class Cuda:
     """Until torch has started CUDA nothing here does."""
 
     def __init__(self) -> None:
-        self.state = TorchState()
+        self.state, self.choices, self.peaks = TorchState(), Choices(), Peaks()
+
+    def install(self, torch: Any) -> None:
+        self.peaks.wrap(torch)
+        EVENTS.install(torch)
 
     def started(self) -> bool:
         return getattr(sys.modules.get("torch.cuda"), "_initialized", False) is True
@@ -25,12 +34,17 @@ class Cuda:
         DRIVER.check(gpus())
         try:
             self.state.begin(devices)
+            self.choices.begin()
+            self.peaks.begin()
         except RuntimeError as error:
             raise Failed(f"NB0910: the session's state does not go back to its GPUs: {error}") from None
 
     def settle(self) -> None:
         self._synchronize()
         self.state.end()
+        self.choices.end()
+        self.peaks.end()
+        EVENTS.mark()
 
     def _synchronize(self) -> None:
         cuda = sys.modules["torch"].cuda
@@ -50,6 +64,15 @@ class Cuda:
     def free_workspaces(self) -> None:
         """cuBLAS keeps some megabytes for each thread that has multiplied matrices. They go to torch's cache."""
         sys.modules["torch"]._C._cuda_clearCublasWorkspaces()
+
+    def finish_frees(self) -> None:
+        """Memory that a second stream has used counts as taken until torch's next allocation, long after its tensor has ended."""
+        torch = sys.modules["torch"]
+        for position in range(torch.cuda.device_count()):
+            statistics = _statistics(position)
+            if statistics["active_bytes"]["all"]["current"] > statistics["allocated_bytes"]["all"]["current"]:
+                with suppress(torch.cuda.OutOfMemoryError), plainly():
+                    torch.empty(1, dtype=torch.uint8, device=f"cuda:{position}")
 
     def release(self) -> None:
         """Gives torch's cache back to the devices."""

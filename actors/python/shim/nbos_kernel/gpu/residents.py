@@ -51,6 +51,7 @@ class Residents(Backend):
     def install(self, torch: Any) -> None:
         if isinstance(getattr(getattr(torch, "version", None), "cuda", None), str):
             GATE.install(torch, self._census.forget)
+            self.memory.install(torch)
 
     def bring_back(self, devices: int) -> None:
         self.memory.begin(devices)

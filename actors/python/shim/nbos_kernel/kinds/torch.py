@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import bisect
 import ctypes
+import gc
 import pickle
 import sys
 from collections import OrderedDict
@@ -21,13 +22,13 @@ from nbos_kernel.compat.torch import without_overrides
 from nbos_kernel.internal.kinds import additions, torch_structs
 from nbos_kernel.internal.kinds.attributes import Attributes
 from nbos_kernel.internal.kinds.twins import TWINS, on_host
+from nbos_kernel.kinds import instances, pickle_hooks, torch_compile, torch_small  # noqa: F401 - the third defines kinds
 from nbos_kernel.kinds import numpy_memory as arrays
-from nbos_kernel.kinds import pickle_hooks, torch_compile, torch_small  # noqa: F401 - the second defines kinds
 from nbos_kernel.kinds import torch_history as history
 from nbos_kernel.kinds import torch_memory as tensors
 from nbos_kernel.kinds.tensor_device import HOMES, is_wrapper
 from nbos_kernel.objects import rebuild
-from nbos_kernel.objects.classify import is_notebook_class, real_class
+from nbos_kernel.objects.classify import is_a, is_notebook_class, real_class
 from nbos_kernel.objects.digests import Memory, Named, Shown, attributes, hash_of
 from nbos_kernel.objects.kind import Child, Found, Kind, full_name, stays
 from nbos_kernel.objects.pins import HISTORY, Pin, Placeholder
@@ -92,7 +93,7 @@ class Tensor(Kind):
             else:
                 holders = storage.nbytes() < BUFFER_MIN and torch_small.holders_of(tensor)
                 content = storage.data_ptr(), holders, HOMES.of(storage), storage.nbytes() and digest(_content(storage))
-            layout = id(tensor.dtype), tensor.storage_offset(), *tensor.shape, *tensor.stride(), tensor.is_conj(), tensor.is_neg()
+            layout = id(tensor.dtype), tensor.storage_offset(), *tensor.size(), *tensor.stride(), tensor.is_conj(), tensor.is_neg()
             if (step := tensor.grad_fn) is not None:
                 return content, layout, tensor._version, id(type(step)), history.has_ended(step), _attributes(tensor)
             return content, layout, tensor.requires_grad, tensor.grad, tensor._base, _attributes(tensor)
@@ -100,7 +101,7 @@ class Tensor(Kind):
     def _reduce(self, pickler: StatePickler, tensor: Any) -> Any:
         storage, offset = None, 0
         if tensor.is_cpu and tensor._is_zerotensor():  # autograd makes zeros without memory, and their copy has some
-            last = tensor.storage_offset() + sum(max(size - 1, 0) * step for size, step in zip(tensor.shape, tensor.stride()))
+            last = tensor.storage_offset() + sum(max(size - 1, 0) * step for size, step in zip(tensor.size(), tensor.stride()))
             storage = _storage(pickler, torch.zeros(last + 1, dtype=tensor.dtype, device="cpu").untyped_storage())
         elif not tensor.is_meta:
             storage, offset = TWINS.place(tensor.untyped_storage())
@@ -109,7 +110,7 @@ class Tensor(Kind):
             storage,
             tensor.dtype,
             tensor.storage_offset() + offset // tensor.element_size(),
-            tuple(tensor.shape),
+            tuple(tensor.size()),
             tensor.stride(),
             (tensor.is_conj(), tensor.is_neg(), tensor.is_inference()),
         )
@@ -131,7 +132,7 @@ class Tensor(Kind):
         below: list[Child] = [(".grad", tensor.grad)] if tensor.is_leaf or tensor.retains_grad else []
         if tensor.is_cuda and _is_dense(tensor) and not is_wrapper(tensor):
             tensor = on_host(tensor, real_class(type(tensor)))  # as the process that loads it has it
-        about = f"{full_name(type(tensor))} {tensor.dtype} {tuple(tensor.shape)} {tensor.requires_grad} {tensor.device}"
+        about = f"{full_name(type(tensor))} {tensor.dtype} {tuple(tensor.size())} {tensor.requires_grad} {tensor.device}"
         below += attributes(tensor)
         if tensor.layout is torch.strided and str(tensor.device) == "cpu":
             plain = tensor.detach().contiguous()
@@ -364,14 +365,29 @@ _MADE_AGAIN = frozenset({"_zero_grad_profile_name", "_patch_step_function", "_wa
 
 
 class Scaler(Kind):
+    """In the middle of a step, where most interrupts of a training arrive, it has a table by the `id` of each optimizer. Its hook
+    refuses then."""
+
     types = ("torch.amp.grad_scaler.GradScaler",)
+
+    def children(self, scaler: Any) -> Any:
+        return vars(scaler), *_stepping(scaler).values()
 
     def reduce(self, pickler: StatePickler, scaler: Any) -> Any:
         """Its protocol gives numbers in place of its tensors, from which the next step makes others."""
+        is_own_hook = type(scaler).__getstate__ is torch.amp.GradScaler.__getstate__
+        if is_own_hook and not rebuild.Context.has_older_nodes and (optimizers := _stepping(scaler)):
+            return instances.instance, (type(scaler), object), (dict(vars(scaler)), optimizers), None, None, tensors.set_scaler
         reduced = pickler.ordinary(scaler)
         if not isinstance(reduced, tuple) or len(reduced) < 3 or type(reduced[2]) is not dict or reduced[2].keys() != vars(scaler).keys():
             return reduced
         return *reduced[:2], dict(vars(scaler)), *reduced[3:]
+
+
+def _stepping(scaler: Any) -> dict[int, Any]:
+    """The optimizers in a scaler's table, by their places there."""
+    places = {key: place for place, key in enumerate(vars(scaler).get("_per_optimizer_states", ()))}
+    return {places[id(it)]: it for it in gc.get_objects() if id(it) in places and is_a(it, torch.optim.Optimizer)} if places else {}
 
 
 # What hangs from a tensor, and where it lies.
@@ -462,8 +478,9 @@ def _is_ours(tensor: Any) -> bool:
         return True
     if cls.__torch_dispatch__ is not torch.Tensor.__torch_dispatch__:
         return False
-    # Torch's protocol makes a plain parameter of a library's class of parameters, such as those for quantized weights.
-    if is_notebook_class(cls) or cls.__reduce_ex__ is torch.nn.Parameter.__reduce_ex__:
+    # Torch's protocol makes a plain parameter of a library's class of parameters, such as those for quantized weights. It forgets the
+    # device and the type of the weights that a lazy module is going to make.
+    if is_notebook_class(cls) or torch.nn.parameter.is_lazy(tensor) or cls.__reduce_ex__ is torch.nn.Parameter.__reduce_ex__:
         return True
     # That of a tensor makes a computed one of a leaf.
     return additions.of_base(cls) is not None and pickle_hooks.of(cls) is None and cls.__setstate__ is torch.Tensor.__setstate__

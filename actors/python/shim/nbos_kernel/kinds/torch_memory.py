@@ -180,6 +180,8 @@ def set_attributes(tensor: Any, state: dict[str, Any] | None) -> None:
         tensor._backward_hooks = state["hooks"]
     if "after" in state:
         tensor._post_accumulate_grad_hooks = state["after"]
+    if (grad := state.get("grad")) is not None and grad.is_cuda and not tensor.is_cuda:
+        grad.data = grad.data.cpu()  # a sparse one is made on its GPU, and returns there with its tensor
     for name in ("requires_grad", "grad_dtype", "grad"):
         if name in state:
             setattr(tensor, name, state[name])
@@ -279,6 +281,16 @@ def set_optimizer(it: Any, state: tuple[dict[str, Any], dict[str, Any], bool]) -
     it.__dict__.update(more)
     if followed:
         _follow(it)
+
+
+@stored("optimizers.set_scaler")
+def set_scaler(it: Any, state: tuple[dict[str, Any], dict[int, Any]]) -> None:
+    own, optimizers = state
+    vars(it).update(own)
+    table = own["_per_optimizer_states"]
+    entries = [(id(optimizers[place]) if place in optimizers else key, value) for place, (key, value) in enumerate(table.items())]
+    table.clear()
+    table.update(entries)
 
 
 def _follow(it: Any) -> None:

@@ -81,7 +81,7 @@ class Kernel(TurnKernel):
         # The code of the cell that began last.
         self._sources: list[str] = []
         self._state = Session(self.shell)
-        self._state.ambient.append(CUDA.state.setting())
+        self._state.ambient += [CUDA.state.setting(), CUDA.choices, CUDA.peaks]
         self._capture = Capture(self._state)
         self.costs = self._state.costs
         self._apply = Apply(self._state)

@@ -24,10 +24,12 @@ _FLAGS = (
 _ATTENTION = ("flash", "mem_efficient", "math", "cudnn")
 # Where float32 may be computed with less precision: backend and operator. One without a value of its own follows one before it.
 _PRECISIONS = (("generic", "all"), *((backend, it) for backend in ("cuda", "mkldnn") for it in ("all", "matmul", "conv", "rnn")))
+# The older way to choose a default device is a class of tensors.
+_FLOATS = {"cpu": "torch.FloatTensor", "cuda": "torch.cuda.FloatTensor"}
 # The further switches whose compiled setters a cell has led to, by the setters' names, with their values before that.
-_MET: dict[str, tuple[Row, bool]] = {}
+_MET: dict[str, tuple[Row, Any]] = {}
 _ASKED: set[str] = set()
-_SETTER = re.compile(r"(_?|_jit_)set_(\w+)")
+_SETTER = re.compile(r"(_?|_jit_|_cuda_)set_(\w+)")
 
 
 def meet(name: str) -> None:
@@ -35,13 +37,16 @@ def meet(name: str) -> None:
     if name in _ASKED or not (words := _SETTER.fullmatch(name)) or not hasattr(core := sys.modules.get("torch._C"), name):
         return
     getters = (getattr(core, words[1] + it + words[2], None) for it in ("get_", "is_", ""))
-    get = _flushes_denormals if name == "set_flush_denormal" else next(filter(None, getters), None)
+    get: Any = _flushes_denormals if name == "set_flush_denormal" else next(filter(None, getters), None)
     if get is not None:
         _ASKED.add(name)
         with warnings.catch_warnings():
             warnings.simplefilter("error")  # an outdated getter would warn after each cell
-            if type(before := _ask(get)) is bool:
-                _MET[name] = _row(name, get, getattr(core, name)), before
+            before, put = _ask(get), getattr(core, name)
+        if type(before) is bool or (type(before) is int and words[1] == "_cuda_"):
+            _MET[name] = _row(name, get, put), before
+        elif choices := getattr(type(before), "__members__", None):
+            _MET[name] = _row(name, lambda: get().name, lambda it: put(choices[it])), get().name
 
 
 def _flushes_denormals() -> bool:
@@ -88,6 +93,7 @@ class Torch(Switches):
         core, device = torch._C, getattr(torch._GLOBAL_DEVICE_CONTEXT, "device_context", None)
         return (
             torch.get_default_dtype(),
+            core._get_default_device(),
             None if device is None else device.device,
             torch.get_num_threads(),
             torch.is_grad_enabled(),
@@ -129,6 +135,7 @@ class Torch(Switches):
         fields = ("precision", "threshold", "edgeitems", "linewidth", "sci_mode")
         self._of_gpus, of_cpu = _of_gpus(torch), _of_autocast(torch, "cpu")
         self.table = (
+            ("default type", torch._C._get_default_device, lambda it: torch.set_default_tensor_type(_FLOATS[it])),
             ("default dtype", lambda: str(torch.get_default_dtype()), lambda it: torch.set_default_dtype(_named(torch, it))),
             ("default device", lambda: _default_device(torch), lambda it: torch.set_default_device(it if it != "cpu" else None)),
             ("threads", torch.get_num_threads, torch.set_num_threads),
@@ -166,6 +173,7 @@ class Torch(Switches):
         )
         self._start = {
             **{name: None for name, _, _ in self._of_gpus},
+            "default type": "cpu",
             "default dtype": "torch.float32",
             "default device": "cpu",
             "threads": None if self._sets_threads else torch.get_num_threads(),
@@ -246,7 +254,7 @@ def neutral() -> Iterator[None]:
     if torch is None or not hasattr(torch, "inference_mode"):
         yield
         return
-    moved = _default_device(torch) != "cpu"
+    moved = _default_device(torch) != "cpu" or torch._C._get_default_device() != "cpu"
     if not moved and torch.is_grad_enabled() and not torch.is_inference_mode_enabled():
         yield
         return

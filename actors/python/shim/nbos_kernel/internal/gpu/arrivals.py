@@ -95,3 +95,5 @@ def _put(tensor: Any, storage: Any) -> None:
     made = torch_memory.over_storage(storage, tensor.dtype, tensor.storage_offset(), tensor.size(), tensor.stride(), marks)
     with sys.modules["torch"].inference_mode(marks[2]):
         tensor.data = made
+    if tensor.is_leaf and tensor.grad is not None and tensor.grad.is_sparse:
+        tensor.grad.data = tensor.grad.data.to(storage.device)

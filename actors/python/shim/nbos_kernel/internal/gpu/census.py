@@ -70,6 +70,7 @@ class Census:
         self.look_for_graphs()
         if not self.has_graphs:
             self._cuda.free_workspaces()
+        self._cuda.finish_frees()
         is_first = not self._known and not self._hidden
         found = self._count(self.likely())
         is_explained = not is_first and found.hidden == (self._hidden or [0] * len(found.hidden))

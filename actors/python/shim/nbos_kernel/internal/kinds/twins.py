@@ -107,7 +107,7 @@ class Twins:
 
     def refresh(self, storages: Iterable[Any], *, is_raced: bool = False) -> None:
         """Copies the changed chunks of these storages to the host."""
-        with self._lock, plainly():
+        with self._lock, plainly(), _may_wait():
             pieces: list[Piece] = []
             for storage in storages:
                 twin = self._by_device.get(storage._cdata)
@@ -137,7 +137,7 @@ class Twins:
 
     def restore(self) -> bool:
         """Uploads all that is away; False if nothing was. After an error or an interrupt all of it is still away."""
-        with self._lock, plainly():
+        with self._lock, plainly(), _may_wait():
             away = [(twin, storage) for twin in self if twin.is_away and (storage := twin.storage()) is not None]
             for twin, storage in away:
                 _resize(storage, twin.size)
@@ -219,7 +219,7 @@ def on_host(tensor: Any, cls: type) -> Any:
     with plainly():
         storage, marks = tensor.untyped_storage(), (tensor.is_conj(), tensor.is_neg(), tensor.is_inference())
         host = TWINS.read(storage).host if tensor.is_cuda else storage
-        made = torch_memory.over_storage(host, tensor.dtype, tensor.storage_offset(), tensor.shape, tensor.stride(), marks)
+        made = torch_memory.over_storage(host, tensor.dtype, tensor.storage_offset(), tensor.size(), tensor.stride(), marks)
         made = torch.Tensor._make_subclass(cls, made, tensor.requires_grad)
     vars(made).update(vars(tensor))
     return made
@@ -243,6 +243,19 @@ def plainly() -> Iterator[None]:
                 yield
             finally:
                 torch._C._set_tracing_state(tracing)
+
+
+@contextmanager
+def _may_wait() -> Iterator[None]:
+    """The notebook may have told torch to warn of each wait for a device, or to refuse it."""
+    cuda = sys.modules["torch"].cuda
+    if mode := cuda.get_sync_debug_mode():
+        cuda.set_sync_debug_mode(0)
+    try:
+        yield
+    finally:
+        if mode:
+            cuda.set_sync_debug_mode(mode)
 
 
 def _pieces(twin: Twin, storage: Any) -> list[Piece]:

@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from types import BuiltinFunctionType, CodeType, FunctionType, MethodDescriptorType, MethodType, ModuleType
 from typing import Any
 
+from nbos_kernel.internal.kinds.protocol import HEAP_TYPE
 from nbos_kernel.internal.objects.bindings import binder_of
 from nbos_kernel.internal.objects.by_class import module_name
 from nbos_kernel.internal.settings import writers
@@ -120,6 +121,8 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
         return Verdict.OWN
     if how == ATTRIBUTE and is_a(now, type) and binder_of(now) and now.__name__ == key and is_a(holder, type) and before is MISSING:
         return Verdict.OWN  # nanobind makes the class of an iterator at its first use
+    if how == ATTRIBUTE and before is None and is_a(now, type) and now.__name__ == key and _is_loaded_privately(now):
+        return Verdict.OWN
     if how == ATTRIBUTE and is_a(now, ModuleType):
         # Most modules are imported on demand. A backend is chosen by the cell.
         is_chosen = before is not MISSING and not is_fresh and (key in cell.stores or _is_set_by(change, rows, cell))
@@ -216,6 +219,12 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
         return Verdict.ALONG
     is_small = now is MISSING or holders.is_plain(added) or ends(now)
     return Verdict.LIKELY if is_small or not is_new or code.setters and not is_table or how == CONTEXT else Verdict.ALONG
+
+
+def _is_loaded_privately(cls: type) -> bool:
+    """Whether a compiled class comes from no module that can be imported. Its library builds or loads it at the first use."""
+    is_compiled = not cls.__flags__ & HEAP_TYPE
+    return is_compiled and vars(sys.modules.get(module_name(cls), sys)).get(cls.__name__) is not cls
 
 
 def _is_set_by(change: Change, rows: list[Row], cell: Evidence) -> bool:
