@@ -20,6 +20,27 @@ class Replaces(Deletes):
     def __setstate__(self, state): vars(self).update(state["all"])
 class Fails(Deletes):
     def __reduce__(self): raise TypeError(vars(self).pop("part"))
+class Assigns(Deletes):
+    def __getstate__(self):
+        self.part, self.last = None, None
+        return self.__dict__.copy()
+class Forgets(Deletes):
+    def __getstate__(self):
+        if self.part: del self.part
+        return self.__dict__
+class Empties(Deletes):
+    def __getstate__(self):
+        self.part = []
+        return vars(self)
+class ClosesAndNotes:
+    def __init__(self): self.file, self.is_open = None, False
+    def read(self):
+        if not self.is_open: self.file, self.is_open = open(__file__), True
+        return self.file.seek(0)
+    def __getstate__(self):
+        self.file.close()
+        self.is_open = False
+        return {"file": None, "is_open": False}
 class Closes:
     file = None
     def read(self):
@@ -60,6 +81,14 @@ class Speaks:
 
 
 @pytest.mark.parametrize("count", [1, pytest.param(1500, marks=pytest.mark.heavy)])
+def test_a_hook_that_drops_attributes_through_self_damages_nothing(tmp_path, count):
+    """The guides of Pyro drop their model in this way."""
+    making = f"x = [it([n]) for n, it in enumerate((lib.Assigns, lib.Forgets, lib.Empties) * {count})]"
+    asking = "print([sorted(vars(it).items()) for it in x[:3] + x[-3:]])"
+    check_beside_plain([with_library(tmp_path, HOOKS), making, asking, MOVE, asking, CRASH, asking])
+
+
+@pytest.mark.parametrize("count", [1, pytest.param(1500, marks=pytest.mark.heavy)])
 def test_a_hook_that_edits_the_attributes_in_place_of_a_copy_damages_nothing(tmp_path, count):
     making, asking = f"x = [it() for it in (lib.Deletes, lib.Replaces) * {count}]", "{(it.first, str(it.part)) for it in x}"
     check_beside_plain([with_library(tmp_path, HOOKS), making, "[list(vars(it)) for it in x[:2]]", asking, MOVE, asking, CRASH, asking])
@@ -78,7 +107,7 @@ def test_neither_does_a_hook_that_edits_a_dictionary_in_an_attribute(tmp_path, c
     check_beside_plain([with_library(tmp_path, HOOKS), making, asking, asking, CRASH, asking, MOVE, asking])
 
 
-@pytest.mark.parametrize("cls", ["Closes", "ClosesEntry"])
+@pytest.mark.parametrize("cls", ["Closes", "ClosesEntry", "ClosesAndNotes"])
 def test_what_the_hook_sets_on_purpose_is_not_put_back(tmp_path, cls):
     check_beside_plain([with_library(tmp_path, HOOKS), f"it = lib.{cls}(); it.read()", "it.read()"])
 

@@ -1,7 +1,8 @@
 """Calls the pickle hooks of other people's classes. A plain kernel would not, so the call has to leave no trace.
 
 Some hooks print or log. Others say ``state = self.__dict__`` where they mean a copy, and then delete from the living object,
-or from a dictionary that their copy shares with it. A few first let a lazy object do its work, as a query set of Django runs its query.
+or from a dictionary that their copy shares with it. Some simply say ``self.model = None``. A few first let a lazy object do its work,
+as a query set of Django runs its query.
 """
 
 from __future__ import annotations
@@ -35,6 +36,9 @@ _LEVELS = 3
 _ENTRIES = 200
 # A hook with one of these steps or names changes what it passes on.
 _ALTERS = frozenset("STORE_ATTR STORE_SUBSCR DELETE_ATTR DELETE_SUBSCR GET_ITER pop setattr super".split())
+_ASSIGNS = ("STORE_ATTR", "DELETE_ATTR")
+# These steps follow the read of an attribute that is only tested, as in ``if self.model``.
+_TESTS = ("POP_JUMP", "TO_BOOL")
 # Kinds enter a function here that gives the same answer as the slow hook of a compiled class.
 QUICK: dict[type, Callable[[Any], Any]] = {}
 
@@ -47,6 +51,8 @@ class _Edits(NamedTuple):
     stored: set[str]
     # The code calls something for its effect, so it may have closed what it takes out of a table.
     has_effects: bool
+    # The code assigns or deletes these attributes only to keep them out of the pickle.
+    dropped: set[str]
 
 
 def reduce_value(obj: Any, protocol: int = 5) -> Any:
@@ -60,7 +66,7 @@ def reduce_value(obj: Any, protocol: int = 5) -> Any:
     if (edits := _edits(cls)) is None or type(own := instances.attributes_of(obj)) is not dict:
         return SILENCE.call(obj.__reduce_ex__, protocol)
     before, answer = own.copy(), None
-    inner = () if edits.has_effects else before.values()
+    inner = () if edits.has_effects and not edits.dropped else before.values()
     tables = [(it, it.copy()) for it in inner if type(it) is dict and it is not own and len(it) <= _ENTRIES]
     try:
         answer = SILENCE.call(obj.__reduce_ex__, protocol)
@@ -97,12 +103,24 @@ def has_foreign_hooks(cls: type) -> bool:
 def _edits(cls: type) -> _Edits | None:
     found = list(methods(cls, _HOOKS))
     steps = [it for _, steps in found for it in steps]
-    if not any(it.opname in ("STORE_SUBSCR", "DELETE_SUBSCR") or it.argval in ("pop", "update") for it in steps):
+    dropped = {name for code, own in found if code.co_name in _HOOKS for name in _dropped(code, own)}
+    if not dropped and not any(it.opname in ("STORE_SUBSCR", "DELETE_SUBSCR") or it.argval in ("pop", "update") for it in steps):
         return None
     texts = {it for code, _ in found for it in statements.constants(code) if type(it) is str}
+    return _Edits(texts, {it.argval for it in steps if it.opname in _ASSIGNS}, _has_effects(steps), dropped)
+
+
+def _has_effects(steps: list[dis.Instruction]) -> bool:
     calls = sum(call.opname.startswith("CALL") and it.opname == "POP_TOP" for call, it in zip(steps, steps[1:]))
-    has_effects = calls > sum(it.argval in ("pop", "update") for it in steps)
-    return _Edits(texts, {it.argval for it in steps if it.opname in ("STORE_ATTR", "DELETE_ATTR")}, has_effects)
+    return calls > sum(it.argval in ("pop", "update") for it in steps)
+
+
+def _dropped(code: CodeType, steps: list[dis.Instruction]) -> set[str]:
+    """The attributes that a hook assigns or deletes, unless it may close something: by a call for its effect, or through one of them."""
+    uses = _after_self(code)
+    assigned = {it[0].argval for it in uses if it[0].opname in _ASSIGNS}
+    is_used = any(it[0].argval in assigned and it[0].opname not in _ASSIGNS and not it[1].opname.startswith(_TESTS) for it in uses)
+    return set() if is_used or _has_effects(steps) else assigned
 
 
 @by_class.cached
@@ -166,7 +184,8 @@ def _differ(table: dict[Any, Any], old: dict[Any, Any]) -> bool:
 
 def _with_table_back(answer: Any, table: dict[Any, Any], old: dict[Any, Any], edits: _Edits) -> Any:
     """Undoes what a hook has done to the entries that it names in an attribute's dictionary, which a shallow copy shares."""
-    edited = [it for it in edits.texts if table.get(it, MISSING) is not old.get(it, MISSING)] if _differ(table, old) else ()
+    named = edits.dropped if edits.has_effects else edits.dropped | edits.texts
+    edited = [it for it in named if table.get(it, MISSING) is not old.get(it, MISSING)] if _differ(table, old) else ()
     if not edited:
         return answer
     if any(table.get(it) is not None for it in edited):  # the load may expect this other form
@@ -184,6 +203,7 @@ def _put_back(own: dict[str, Any], before: dict[str, Any], edits: _Edits, *, is_
             own[name] = before[name]
         elif name not in before and is_the_state and name in edits.texts:
             del own[name]
+    own.update({name: before[name] for name in edits.dropped if before.get(name) is not None})
     if own.keys() == before.keys() and list(own) != list(before):
         folding.fill(own, before | own)
 
