@@ -51,7 +51,7 @@ from nbos_kernel.kinds import (  # noqa: F401 - the same
     values,
 )
 from nbos_kernel.objects import codes, originals, rebuild
-from nbos_kernel.objects.classify import covers_attributes, defines, is_a, is_notebook_class, real_class
+from nbos_kernel.objects.classify import HEAP_TYPE, covers_attributes, defines, is_a, is_notebook_class, real_class
 from nbos_kernel.objects.kind import Call, Kind, known
 from nbos_kernel.objects.originals import ORIGINALS
 from nbos_kernel.objects.pins import BOOK, Pin, PinKind, Placeholder, Recipe, absent, pin_of, recipe_of
@@ -290,7 +290,7 @@ class StatePickler(cloudpickle_package.Pickler):
             by_type, is_usual = self._reducers[cls]
         else:
             by_type = self.dispatch_table.get(cls)
-            if getattr(by_type, "__globals__", None) is self.namespace and cls.__flags__ & protocol.HEAP_TYPE:
+            if getattr(by_type, "__globals__", None) is self.namespace and cls.__flags__ & HEAP_TYPE:
                 by_type = None  # what the notebook registered with copyreg would run on other hosts
             is_usual = by_type is None and protocol.is_usual(cls)
             self._reducers[cls] = by_type, is_usual

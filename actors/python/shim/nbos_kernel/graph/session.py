@@ -31,6 +31,7 @@ from nbos_kernel.internal.settings.descriptors import BareDescriptors
 from nbos_kernel.internal.settings.keras_seed import KerasSeed
 from nbos_kernel.internal.settings.late_variables import LateVariables
 from nbos_kernel.internal.settings.odd_names import OddNames
+from nbos_kernel.internal.settings.process_groups import ProcessGroups
 from nbos_kernel.internal.settings.referred import REFERRED
 from nbos_kernel.kinds.cython_cells import CythonCells
 from nbos_kernel.kinds.figures import Pyplot
@@ -82,7 +83,7 @@ class Session:
         patches = Patches(self.namespace)
         self.libraries = LibraryState(shell, self.why_it_stays, lambda: self.groups.owner, self._with_pins, lambda: self.chunks.check())
         self.libraries.listen(patches)
-        of_libraries = [*libraries(), KerasSeed(), JaxDevices(), JaxTrees(self.libraries), self.libraries]
+        of_libraries = [*libraries(), KerasSeed(), JaxDevices(), JaxTrees(self.libraries), ProcessGroups(self.libraries), self.libraries]
         self.places = Places([Modules(), patches, Tables(patches), Logging(), *registries(), *of_libraries, Pyplot()])
         # The environment and sys.path are changes already; everything else is sent once, so that replicas start alike.
         self.ambient_seen: dict[str, Any] = {}

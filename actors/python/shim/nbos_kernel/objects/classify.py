@@ -46,7 +46,7 @@ FROZEN_DICT: Any = getattr(builtins, "frozendict", None) or type("frozendict", (
 # Below this size two copies of an immutable value cost nothing; above, aliases share one.
 SHARED_BYTES = 256
 _HIDING = (importlib.machinery.ExtensionFileLoader, importlib.machinery.BuiltinImporter)
-_HEAP_TYPE = 1 << 9  # Py_TPFLAGS_HEAPTYPE: a class made at run time
+HEAP_TYPE = 1 << 9  # Py_TPFLAGS_HEAPTYPE: a class made at run time
 _IMMUTABLE_TYPE = 1 << 8  # Py_TPFLAGS_IMMUTABLETYPE: only compiled classes have it
 CLASS_NOISE = frozenset("__dict__ __weakref__ _abc_impl __module__ __qualname__ __doc__ __slotnames__".split())
 
@@ -132,7 +132,7 @@ def real_class(cls: type) -> type:
 
 def is_notebook_class(cls: type) -> bool:
     """True for a class that no module can give: it travels by value, under its tracker id."""
-    if not cls.__flags__ & _HEAP_TYPE or id(cls) in STANDS_FOR or cls in cloudpickle.BUILTIN_TYPE_NAMES or id(cls) in ORIGINALS.names:
+    if not cls.__flags__ & HEAP_TYPE or id(cls) in STANDS_FOR or cls in cloudpickle.BUILTIN_TYPE_NAMES or id(cls) in ORIGINALS.names:
         return False
     if cls.__flags__ & _IMMUTABLE_TYPE:
         return False  # a compiled class may name no module, as the functions of Cython 3.1 do

@@ -548,6 +548,9 @@ class LibraryState(Setting):
             bound = "" if "." in library else f", and cells that use {shown} run here"
             self._news.append(f"NB0901: the state of {shown} stays on this host{bound} ({why})")
 
+    def let_go(self, why: str) -> None:
+        self._own = {name: entry for name, entry in self._own.items() if entry["why"] != why}
+
     def pinned(self) -> dict[str, dict[str, Any]]:
         return self._elsewhere | self._own
 

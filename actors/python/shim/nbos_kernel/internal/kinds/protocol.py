@@ -12,10 +12,9 @@ from nbos_kernel.internal.kinds import hook_calls, typed_views, unhooked
 from nbos_kernel.internal.objects import by_class, layouts
 from nbos_kernel.kinds import instances, pickle_hooks
 from nbos_kernel.objects import rebuild
-from nbos_kernel.objects.classify import covers_attributes, defines, is_a, is_notebook_class
+from nbos_kernel.objects.classify import HEAP_TYPE, covers_attributes, defines, is_a, is_notebook_class
 from nbos_kernel.objects.libraries import library_of
 
-HEAP_TYPE = 1 << 9  # a class made by Python code
 BUILTIN_NEW = type(object.__new__)
 # Classes whose `__new__` takes the arguments that pickle gives it.
 PROVEN = by_class.forgetful_set()

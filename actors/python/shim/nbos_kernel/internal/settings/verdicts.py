@@ -16,12 +16,11 @@ from dataclasses import dataclass, field
 from types import BuiltinFunctionType, CodeType, FunctionType, MethodDescriptorType, MethodType, ModuleType
 from typing import Any
 
-from nbos_kernel.internal.kinds.protocol import HEAP_TYPE
 from nbos_kernel.internal.objects.bindings import binder_of
 from nbos_kernel.internal.objects.by_class import module_name
 from nbos_kernel.internal.settings import writers
 from nbos_kernel.internal.settings.census import Change, Row
-from nbos_kernel.objects.classify import ATOMS, defines, is_a, referents
+from nbos_kernel.objects.classify import ATOMS, HEAP_TYPE, defines, is_a, referents
 from nbos_kernel.objects.kind import known
 from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.objects.originals import MISSING
