@@ -180,6 +180,17 @@ fn undo_follows_parents_and_skips_outputs() {
 }
 
 #[test]
+fn a_peak_of_gpu_memory_is_no_change_to_undo_and_needs_no_new_process() {
+    let mut state = KernelState::default();
+    let peaks = |value| group("@torch.cuda.peaks", value);
+    for groups in [vec![group("a", 1), peaks(1)], vec![group("a", 2)], vec![peaks(2)]] {
+        cell(&mut state, groups, 9);
+    }
+    assert_eq!(state.undo_target(1).ok(), Some(Version(1)));
+    assert!(!checkout(&mut state, Version(1)).fresh);
+}
+
+#[test]
 fn inputs_go_on_and_come_back_only_across_a_restart() {
     let mut state = KernelState::default();
     let inputs = |state: &KernelState| {
