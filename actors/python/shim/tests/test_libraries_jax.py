@@ -52,10 +52,11 @@ def test_a_process_with_fewer_devices_has_the_values_and_leaves_the_devices_to_o
     with moving(JAX_PLATFORMS="cpu", XLA_FLAGS=four) as session:
         session.there = session.start(XLA_FLAGS="")
         session.run(ARRAYS.replace('jax.config.update("jax_num_cpu_devices", 4)', ""), "del mesh, rows; options = {'on': devices[2]}")
+        session.run("jax.config.update('jax_default_device', devices[3])")
         values = session.run("[str(it) for it in arrays]")
         session.move()
         assert session.run("[str(it) for it in arrays]") == values and session.run("{it.device.id for it in arrays}") == "{0}"
         assert "this cell has no such device" in session.attempt("options['on'].id").evalue
         session.run("options['rate'] = 1")
         session.move()
-        assert session.run("options['on'].id, options['rate'], arrays[5].device.id") == "(2, 1, 2)"
+        assert session.run("options['on'].id, options['rate'], arrays[5].device.id, jnp.ones(1).device.id") == "(2, 1, 2, 3)"

@@ -17,7 +17,7 @@ import numpy
 from nbos_kernel.kinds.pickle_hooks import set_whole
 from nbos_kernel.objects.digests import Shown
 from nbos_kernel.objects.kind import Kind, Sharing
-from nbos_kernel.objects.pins import PinnedError, Recipe, absent
+from nbos_kernel.objects.pins import Recipe, absent
 from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.stored import stored
 
@@ -33,17 +33,22 @@ class Array(Kind):
     def reduce(self, pickler: StatePickler, array: Any) -> Any:
         if array.is_deleted() and not Context.has_older_nodes:  # a function with `donate_argnums` has used it up
             return wide, (deleted, (array.shape, array.dtype))
-        if not Context.has_older_nodes:
-            key = "sharding", array.sharding
-            if key not in pickler.made:
-                pickler.made[key] = pickler.apart(array.sharding)
+        if not Context.has_older_nodes and hasattr(array, "committed"):  # an old jax does not tell
             content = pickle.PickleBuffer(_bytes_of(array))
-            return placed, (content, array.shape, array.dtype, array.weak_type, pickler.made[key], array.committed)
+            return placed, (content, array.shape, array.dtype, array.weak_type, _place_of(pickler, array), array.committed)
         reduced = pickler.ordinary(array)
         return (wide, reduced) if len(reduced) == 2 and reduced[0].__module__.startswith("jax") and array.dtype.name in _WIDE else reduced
 
     def state(self, array: Any, digest: Callable[[Any], bytes]) -> Any:
         return None if array.is_deleted() else (array.dtype, array.shape, array.weak_type, digest(_bytes_of(array)))
+
+
+def _place_of(pickler: StatePickler, array: Any) -> bytes:
+    """The sharding has a pickle of its own, because it may fail to load. An array that nobody has placed goes to any first device."""
+    if (key := ("place", array.sharding, array.committed)) not in pickler.made:
+        is_placed = array.committed or array.sharding.device_set != {sys.modules["jax"].local_devices()[0]}
+        pickler.made[key] = pickler.apart(array.sharding) if is_placed else b""
+    return bytes(pickler.made[key])
 
 
 def _bytes_of(array: Any) -> Any:
@@ -107,7 +112,7 @@ def placed(content: Any, shape: tuple[int, ...], dtype: Any, is_weak: bool, shar
     import jax
 
     values = numpy.array(numpy.ndarray(shape, dtype, content))
-    where = _sharding(sharding)
+    where = _sharding(sharding) if sharding else None
     devices = list(where.device_set) if where else jax.local_devices()[:1]
     with jax.default_device(devices[0]):
         array = wide(jax.device_put, (values, where if is_committed or devices[1:] else None))
@@ -118,7 +123,7 @@ def placed(content: Any, shape: tuple[int, ...], dtype: Any, is_weak: bool, shar
 
 @functools.lru_cache(64)
 def _sharding(pickled: bytes) -> Any:
-    with suppress(TypeError, PinnedError):
+    with suppress(Exception):  # a placeholder is no device
         return pickle.loads(pickled)
     return None
 

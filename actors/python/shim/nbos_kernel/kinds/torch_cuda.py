@@ -131,7 +131,8 @@ class Events:
     def mark(self) -> None:
         """Called under a lease."""
         cuda = sys.modules["torch"].cuda
-        for position in {it.device.index for it, note in list(self.notes.items()) if note.is_timed and it.cuda_event}:
+        events = filter(None, (it() for it in self.notes.keyrefs()))  # another thread may make one meanwhile
+        for position in {it.device.index for it in events if self.notes[it].is_timed and it.cuda_event}:
             cuda.synchronize(position)
             del self.notes[made := cuda.Event(enable_timing=True)]
             made.record(cuda.current_stream(position))

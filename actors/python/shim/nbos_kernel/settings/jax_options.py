@@ -53,18 +53,23 @@ class JaxDevices(Library):
 
     key, module = PREFIX + "jax:devices", "jax"
     unasked = False
+    # The default device of the session, while this process lacks it.
+    _missing: Placeholder | None = None
 
     def differences(self, jax: Any) -> tuple[Any, ...]:
-        device, mesh = jax.config.jax_default_device, jax.sharding.get_mesh() if hasattr(jax, "set_mesh") else None
-        found = None if isinstance(device, str) else device, None if mesh is None or mesh.empty else mesh
-        return () if Context.has_older_nodes or found == (None, None) else found
+        device = jax.config.jax_default_device
+        # The name of a platform travels with the configuration.
+        device = self._missing if device is None else None if isinstance(device, str) else device
+        mesh = jax.sharding.get_mesh() if hasattr(jax.sharding, "get_mesh") else None
+        mesh = None if mesh is None or mesh.empty else mesh
+        return () if Context.has_older_nodes or (device is None and mesh is None) else (device, mesh)
 
     def write(self, value: tuple[Any, ...]) -> None:
-        jax = importlib.import_module("jax")
-        device, mesh = (None if type(it) is Placeholder else it for it in value or (None, None))
+        jax, (device, mesh) = importlib.import_module("jax"), value or (None, None)
+        self._missing, device = (device, None) if type(device) is Placeholder else (None, device)
         if device is not None or not isinstance(jax.config.jax_default_device, str):
             jax.config.update("jax_default_device", device)
-        if hasattr(jax, "set_mesh"):
+        if hasattr(jax.sharding, "get_mesh"):
             jax.set_mesh(mesh)
 
 

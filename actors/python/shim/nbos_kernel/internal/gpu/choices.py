@@ -47,7 +47,8 @@ class Choices(Setting):
         for position in range(0 if self._has_moved else cuda.device_count()):
             before = choice = self._by_device.get(position, _Choice())
             if hasattr(cuda, "get_per_process_memory_fraction"):  # since torch 2.6
-                choice = choice._replace(fraction=cuda.get_per_process_memory_fraction(position))
+                # The setter refuses a number above one, which an allocator without a limit may tell.
+                choice = choice._replace(fraction=min(cuda.get_per_process_memory_fraction(position), 1.0))
             if threading.current_thread() is threading.main_thread():
                 current = cuda.current_stream(position)
                 place = torch_cuda.place_of(current) if current.stream_id else None

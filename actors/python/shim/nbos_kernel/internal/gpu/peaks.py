@@ -35,7 +35,7 @@ class Peaks(Setting):
 
         @functools.wraps(statistics)
         def started(*args: Any, **kwargs: Any) -> Any:
-            if self._received and not torch.cuda.is_initialized():
+            if self._received and not torch.cuda.is_initialized() and torch.cuda.is_available():
                 torch.cuda.init()  # before that, torch has no statistics
             return statistics(*args, **kwargs)
 
