@@ -184,7 +184,7 @@ assert tdi_o == [1, 2]
 assert next(tdi_i).tolist() == [1] and next(tdi_i).tolist() == [2]
 # %% case: scripted_modules [pinned]
 import torch
-tsc = torch.jit.trace(torch.nn.Linear(2, 2), torch.ones(1, 2)); tsc_o = [1]
+tsc = torch.jit._trace.trace(torch.nn.Linear(2, 2), torch.ones(1, 2)); tsc_o = [1]
 # %%
 tsc_o.append(2)
 # %% check

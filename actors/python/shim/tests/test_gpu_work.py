@@ -50,7 +50,7 @@ def begin(notebook: Notebook, code: str, **told: object) -> str:
 def test_a_callback_gets_a_lease_whatever_it_begins_with(notebook: Notebook) -> None:
     notebook.run(
         MODEL
-        + "loss = model(x).cpu(); traced = torch.jit.trace(lambda t: t.sum(), x); compiled = torch.compile(model, backend='aot_eager'); compiled(x)"
+        + "loss = model(x).cpu(); traced = torch.jit._trace.trace(lambda t: t.sum(), x); compiled = torch.compile(model, backend='aot_eager'); compiled(x)"
     )
     for action in (
         "model(x)",

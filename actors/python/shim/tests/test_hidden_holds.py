@@ -24,7 +24,7 @@ def check_left_behind(making, change, use):
     [
         ("import ctypes; x = ctypes.c_float(1); held = ctypes.pointer(x)", "x.value = 5; x.value", "held[0]"),
         ("import ctypes; x = []; held = ctypes.CFUNCTYPE(None, ctypes.c_int)(x.append)", "x.append(5.0); x[0]", "held(1)"),
-        pytest.param((MODEL + "held = torch.jit.trace(x, one)", TRAINING, "held(one)"), marks=[needs_torch, pytest.mark.heavy]),
+        pytest.param((MODEL + "held = torch.jit._trace.trace(x, one)", TRAINING, "held(one)"), marks=[needs_torch, pytest.mark.heavy]),
     ],
     ids=["pointer", "callback", "traced"],
 )
