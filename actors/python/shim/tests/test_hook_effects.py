@@ -49,6 +49,11 @@ class Closes:
     def __getstate__(self):
         self.file = self.file and self.file.close()
         return self.__dict__
+class ClosesInHelper(Closes):
+    def close(self): return self.file and self.file.close()
+    def __getstate__(self):
+        self.file = self.close()
+        return self.__dict__
 class Shares:
     def __init__(self): self.settings = {"first": 1, "callback": len, "cache": [2], "last": 3}
     def __getstate__(self):
@@ -107,7 +112,7 @@ def test_neither_does_a_hook_that_edits_a_dictionary_in_an_attribute(tmp_path, c
     check_beside_plain([with_library(tmp_path, HOOKS), making, asking, asking, CRASH, asking, MOVE, asking])
 
 
-@pytest.mark.parametrize("cls", ["Closes", "ClosesEntry", "ClosesAndNotes"])
+@pytest.mark.parametrize("cls", ["Closes", "ClosesEntry", "ClosesAndNotes", "ClosesInHelper"])
 def test_what_the_hook_sets_on_purpose_is_not_put_back(tmp_path, cls):
     check_beside_plain([with_library(tmp_path, HOOKS), f"it = lib.{cls}(); it.read()", "it.read()"])
 

@@ -23,7 +23,7 @@ class Function(Kind):
         return _own(function).values()
 
     def reduce(self, pickler: StatePickler, function: Any) -> Any:
-        if Context.has_older_nodes or "device_caches" not in vars(function):  # before Triton 3.3 it has other caches
+        if Context.has_older_nodes or "device_caches" not in vars(function):  # an older Triton has other caches
             return pickler.singleton(function) or pickler.whole(function)
         return pickler.singleton(function) or (bare, (type(function),), _own(function), None, None, set_function)
 

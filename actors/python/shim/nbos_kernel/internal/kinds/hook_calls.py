@@ -103,7 +103,7 @@ def has_foreign_hooks(cls: type) -> bool:
 def _edits(cls: type) -> _Edits | None:
     found = list(methods(cls, _HOOKS))
     steps = [it for _, steps in found for it in steps]
-    dropped = {name for code, own in found if code.co_name in _HOOKS for name in _dropped(code, own)}
+    dropped = _dropped(found)
     if not dropped and not any(it.opname in ("STORE_SUBSCR", "DELETE_SUBSCR") or it.argval in ("pop", "update") for it in steps):
         return None
     texts = {it for code, _ in found for it in statements.constants(code) if type(it) is str}
@@ -115,12 +115,12 @@ def _has_effects(steps: list[dis.Instruction]) -> bool:
     return calls > sum(it.argval in ("pop", "update") for it in steps)
 
 
-def _dropped(code: CodeType, steps: list[dis.Instruction]) -> set[str]:
-    """The attributes that a hook assigns or deletes, unless it may close something: by a call for its effect, or through one of them."""
-    uses = _after_self(code)
-    assigned = {it[0].argval for it in uses if it[0].opname in _ASSIGNS}
-    is_used = any(it[0].argval in assigned and it[0].opname not in _ASSIGNS and not it[1].opname.startswith(_TESTS) for it in uses)
-    return set() if is_used or _has_effects(steps) else assigned
+def _dropped(found: list[tuple[CodeType, list[dis.Instruction]]]) -> set[str]:
+    """The attributes that hooks assign or delete, unless they may close something: by a call for its effect, or through one of them."""
+    hooks = [code for code, steps in found if code.co_name in _HOOKS and not _has_effects(steps)]
+    assigned = {it[0].argval for code in hooks for it in _after_self(code) if it[0].opname in _ASSIGNS}
+    uses = (it for code, _ in found for it in _after_self(code) if it[0].opname in ("LOAD_ATTR", "LOAD_METHOD"))
+    return set() if assigned and any(it[0].argval in assigned and not it[1].opname.startswith(_TESTS) for it in uses) else assigned
 
 
 @by_class.cached
