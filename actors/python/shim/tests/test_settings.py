@@ -16,7 +16,7 @@ from nbos_kernel.settings.setting import Setting, Switches, Value
 
 DATA = "@python @cwd @debugger @environ @path @argv @future @timezone @csv @mimetypes @sources @random @numpy.random @torch.random @random.numba @gpu.askers @interpreter @limits"
 # An older node passes over plain data whose key it does not know.
-IGNORED_BY_RELEASES = ["@environ.bypassed", "@keras.names", "@tensorflow.random", "@random.c", "@polars.categories"]
+IGNORED_BY_RELEASES = ["@environ.bypassed", "@keras.names", "@tensorflow.random", "@random.c", "@polars.categories", "@pynvml"]
 MEMBERS = (
     "gc.callbacks sys.meta_path sys.path_hooks mock.patches sys.modules abc copyreg codecs.errors codecs.search atexit signals warnings decimal "
     "numpy numpy.random pandas pandas.accessors tqdm.pandas pandas.types matplotlib matplotlib.names joblib sklearn scipy.special"
