@@ -200,3 +200,12 @@ def test_a_kernel_of_triton_is_compiled_again(checked: Notebook, monkeypatch: py
     launch = "try: kernel[(1,)](x, 64)\nexcept RuntimeError as error: print(error)"
     shown = same_as_plain(checked, [TRITON, launch, "print(compiled(64))", launch, "print(compiled(256))"])
     assert "operation not supported" in shown[3] and "ld.param" in shown[2] and shown[2] != shown[4]
+
+
+@pytest.mark.parametrize("code", ["options.__dict__", "vars(options)", "setattr(options, 'rate', 1)"])
+def test_the_start_of_cuda_is_no_patch_of_a_cell_that_may_set_any_attribute(checked: Notebook, code: str) -> None:
+    checked.show("import argparse, torch; options = argparse.Namespace()")
+    checked.show(f"{code}; x = torch.ones(2).cuda(); torch.cuda.device_count(); torch.cuda.note = 5")
+    assert [key for key in checked.manifest.groups if "patch:torch" in key] == ["@place:patch:torch.cuda:note"]
+    checked.move()
+    assert checked.show("x.device.type, x.sum().item(), torch.cuda.note") == "('cuda', 2.0, 5)"

@@ -56,6 +56,8 @@ _NOISE = frozenset(
     "__static_attributes__ __firstlineno__ last_type last_value last_traceback last_exc displayhook _".split()
 )
 _ANY_NAME = frozenset({"setattr", "delattr", "__setattr__", "__delattr__", "__dict__", "vars"})
+# This module notes in plain values that CUDA runs, and on which GPUs. Such a note would break CUDA in another process.
+_OF_PROCESS = "torch.cuda"
 # Its objects are this process's; `options` and `hooks` take care of those that the notebook changes.
 SHELL = frozenset({"IPython", "ipykernel", "nbos_kernel", "__main__", "sys", "builtins"})
 PLAIN = frozenset({int, float, complex, str, bytes, bool, type(None), tuple, list, dict, set})
@@ -319,7 +321,7 @@ class Patches(Setting):
         if name in self._stores or name in scope.texts or any(text.endswith("." + name) for text in scope.texts):
             return True
         # A file has so many names that some equal those of a library's notes about its process.
-        if any(it in scope.names and it not in scope.far for it in (name, *_ANY_NAME)):
+        if home != _OF_PROCESS and any(it in scope.names and it not in scope.far for it in (name, *_ANY_NAME)):
             # An object that a library made is the library's doing.
             return (type(value) in PLAIN and not is_equal_constant(value, before)) or value is MISSING or self._of_notebook(value, 2)
         return self._of_notebook(value, 2)
