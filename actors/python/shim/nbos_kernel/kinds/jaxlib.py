@@ -44,7 +44,7 @@ class Array(Kind):
 
 
 def _place_of(pickler: StatePickler, array: Any) -> bytes:
-    """The sharding has a pickle of its own, because it may fail to load. An array that nobody has placed goes to any first device."""
+    """The sharding has a pickle of its own, because it may fail to load. An array on the default device gets none."""
     if (key := ("place", array.sharding, array.committed)) not in pickler.made:
         is_placed = array.committed or array.sharding.device_set != {sys.modules["jax"].local_devices()[0]}
         pickler.made[key] = pickler.apart(array.sharding) if is_placed else b""

@@ -160,7 +160,7 @@ def place_of(it: Any) -> tuple[int, int, int] | None:
     return None if 0 != it.stream_id == it.cuda_stream else (it.device_index, it.priority, it.stream_id)
 
 
-# What payloads call.
+# Stored pickles call the functions below.
 
 
 @stored("torch_cuda.stream")
