@@ -31,10 +31,15 @@ async fn main() {
     let percent = |part: f64, whole: Duration| 100.0 * part / whole.as_secs_f64();
     let more = |of: fn(&Run) -> Duration| percent(of(saving).as_secs_f64() - of(plain).as_secs_f64(), plain.took);
     let of_kills = |of: fn(&Kill) -> Duration| killed.kills.iter().map(|kill| of(kill).as_secs_f64()).collect();
+    let (slower, spread) = (more(|run| run.took), percent(slowest - fastest, plain.took));
+    let whole = match (slower - 3.0).abs() > spread {
+        true => verdict(slower <= 3.0),
+        false => "**not shown**: the ordinary loop varies by more",
+    };
     let rows = [
         row("work lost with each kill, s", of_kills(|kill| kill.lost), 15.0),
         row("from each kill to the next step, s", of_kills(|kill| kill.stood), 5.0),
-        row("slower when nothing fails, %", vec![more(|run| run.took)], 3.0),
+        format!("| slower when nothing fails, % | {slower:.1} | at most 3 | {whole} |\n"),
         row("pauses for save points alone, %", vec![more(|run| run.paused)], 3.0),
     ];
     let text = format!(
