@@ -85,6 +85,7 @@ slurm.options = ["--partition=gpu", "--gres=gpu:2", "--time=60", "--ntasks=2", "
 slurm.drain_before = 600
 slurm.prologue = "export GREETING='a b' TMPDIR={HERE}/jobs; test ! -e {HERE}/broken || exit 7"
 """
+os.environ["NBOS_ZONE"] = "office"
 nodes = Nodes(3, config, gpus=0).boot()
 try:
     kernel = Kernel(nodes.url, "a.ipynb")
@@ -116,6 +117,8 @@ try:
 
     printed, host = in_job("count += 1; open('kept', 'w').write('x'); print(os.environ['GREETING'])")
     assert printed == "a b"
+    location = until("the job says where it is", lambda: http("GET", f"{nodes.url}/api/cluster/status")[1]["locations"].get(host))
+    assert (location["machine"], location.get("zone")) == (socket.gethostname(), None), location
     assert in_job("print([name for name in os.environ if name.startswith(('SLURM_NTASKS', 'SLURM_PROCID'))])")[0] == "[]"
     # The first directory is that of a job that was killed, the second that of a queued job, and the third is another cluster's.
     living = run("sbatch", "--parsable", "--job-name=other", "--hold", "--wrap=true").stdout.strip()

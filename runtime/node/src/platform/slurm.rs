@@ -188,8 +188,10 @@ async fn address(machine: &str, port: u16) -> Outcome<SocketAddr> {
 /// Gives the standard output of a command of Slurm. The scheduler ends a call that takes too long.
 async fn run(program: &str, arguments: &[&str], input: &str) -> Outcome<String> {
     let mut command = Command::new(program);
-    // A job inherits the environment of `sbatch`.
-    command.env_remove("NBOS_TOKEN").env_remove("NBOS_JOIN_TOKEN");
+    // A job inherits the environment of `sbatch`, but has neither this node's rights nor its place.
+    for variable in ["NBOS_TOKEN", "NBOS_JOIN_TOKEN", "NBOS_MACHINE", "NBOS_ZONE"] {
+        command.env_remove(variable);
+    }
     command.args(arguments).kill_on_drop(true);
     command
         .stdin(Stdio::piped())
