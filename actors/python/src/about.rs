@@ -1,4 +1,4 @@
-//! The description of a group's variables, which `nbos_kernel/graph/about.py` writes.
+//! The description of a group's variables, which `nbos_kernel/internal/groups/about.py` writes.
 //!
 //! The description stands in front of the group's inline bytes: a marker byte, its length (u32le) and its text. So it goes wherever the group
 //! goes, and stored groups without one stay valid. A Python process gets the group without it.

@@ -11,7 +11,7 @@ use crate::packing;
 use crate::state::{Behind, Record, SavePoint, Stale, Unchecked, Unkept, Untold, Written};
 
 /// An order with this bit in its number makes no pass of its own. The process answers it when its idle pass is complete, and that pass
-/// gives way to cells (`OF_READER` in `nbos_kernel/graph/scrub.py`).
+/// gives way to cells (`OF_READER` in `nbos_kernel/internal/detect/scrub.py`).
 const OF_READER: u64 = 1 << 49;
 
 /// More gateways than these are told to ask again.

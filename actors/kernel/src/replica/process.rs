@@ -41,7 +41,7 @@ const RECORDS: [&str; 9] = [
     Durable::KEY,
 ];
 
-/// The group that lists the keys of restored groups: `RESTORED` in `nbos_kernel/graph/checkout.py`.
+/// The group that lists the keys of restored groups: `RESTORED` in `nbos_kernel/internal/apply/checkout.py`.
 const RESTORED: &str = "@restored";
 
 #[derive(Default)]

@@ -24,7 +24,7 @@ pub(crate) struct Asker {
     pub is_numbered: bool,
 }
 
-/// The variables whose capture has failed for a reason that passes. `nbos_kernel/internal/graph/stale.py` writes and deletes the record.
+/// The variables whose capture has failed for a reason that passes. `nbos_kernel/internal/groups/stale.py` writes and deletes the record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Stale {

@@ -5,7 +5,7 @@ use nbos_protocol::Work;
 
 use super::KernelState;
 
-/// The group's key: `KEY` in `nbos_kernel/graph/work.py`.
+/// The group's key: `KEY` in `nbos_kernel/internal/session/work.py`.
 const KEY: &str = "@work";
 
 impl KernelState {

@@ -66,18 +66,13 @@ The folders. Each imports from those above it only; a test compares the imports 
   - ``offload``          what the session has on GPUs: torch's tensors, by ``residents``, ``cuda`` and ``internal/gpu/``;
     ``sums``  tells whether memory has changed
   - ``torch_state``      the random generators of the GPUs, queued seeds and the current device
-- ``graph/``     the session's objects and how they hang together
-  - ``static``           which names a cell can touch; ``reach``  whether it can touch a GPU. Both before it runs.
-  - ``histories``        whether it can use the history of a tensor
-  - ``walk``             which names share mutable objects, after it ran; ``groups``  the known groups: members, fingerprints, pins
-  - ``pickler``          one group to bytes; ``codec``  and back; ``salvage``  loading what can be loaded of a group
-  - ``look``             which groups changed; ``plain``  which cells cannot have changed anything but variables
-  - ``session``          what is known of the session; ``background``  its threads and tasks beside the cells
-  - ``capture``          all of it after a cell; ``scrub``  the same while the kernel is idle; ``unsent``  a delta that may be lost
-  - ``apply``            all of it on a standby; ``deferred``  what arrives later; ``replaced``  the objects that an apply replaces
-  - ``checkout``         an apply that leads back to an earlier state
-  - ``about``            the types and shapes of a delta's variables, for listings
-  - ``postponed``        what a standby does not load, because it would ask for a GPU
+- the way of a cell, in ``internal/``. Each folder's ``__init__`` lists its files; ``graph/`` only has their released names.
+  - ``analyse/``         reads its code
+  - ``groups/``          knows which variables share objects; ``encode/``  turns such a group into bytes, and back
+  - ``session/``         holds what the process knows of its session
+  - ``reach/``           finds what the cell can reach there, before it runs
+  - ``parts/``           cuts large groups; ``detect/``  finds what the cell has changed
+  - ``apply/``           installs that change in another process
 - ``audit/``     ``auditor``  compares what a delta makes in ``scratch``, another process, by ``digest``
 - ``saves/``     save points: ``loops``  has ``save`` and ``steps``; ``checkpoints``  the same for loops of libraries
   - ``points``           one save point, and when the next is due; ``rest``  the code with which a cell goes on
@@ -92,13 +87,12 @@ The folders. Each imports from those above it only; a test compares the imports 
   - ``cuda_watch``       tells when CUDA has started, found no GPU or failed; ``gpu_magic``  help for ``%%gpu`` and ``%gpu``
   - ``debugger``         debugpy, loaded only when a client debugs; ``comm_routes``  which shell gets the messages of a widget
 
-A folder in ``internal/`` has the place of its namesake in that order:
+Any other folder in ``internal/`` has the place of its namesake in that order:
 
 - ``project/``   ``identity``  which file a path or an object means; ``renames``  where the files of stored objects are after a rename
 - ``packages/``  ``builder``  builds a project's own Python with uv or micromamba; ``own``  keeps a process in step with it
 - ``objects/``   ``plugins``  the entry points by which kinds are found
 - ``settings/``  ``opened``  the files that stored objects have open, so that each gets its own again
-- ``graph/``     ``stale``  the variables whose capture has failed
 - ``audit/``     ``check``  has copies tried before a move; ``trust``, ``ledger``  which of them; ``trial``, ``examiner``  the other
   process; ``description``, ``comparison``  what it compares
 - ``run/``       ``gpu_release``  frees the GPUs for another session; ``inbox``  the frames that wait for their turn

@@ -10,7 +10,7 @@ import pandas as pd
 import pytest
 from replica import Child
 
-from nbos_kernel.graph.about import line
+from nbos_kernel.internal.groups.about import line
 
 
 @pytest.mark.parametrize(

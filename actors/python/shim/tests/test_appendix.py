@@ -42,7 +42,7 @@ def test_an_alias_into_large_arrays_needs_no_walk_and_hides_no_write(session: Wa
 # The idle kernel stands still before its first seal, until a request comes.
 BEFORE_SEAL = """
 import time
-from nbos_kernel.graph.look import Interrupted, Look
+from nbos_kernel.internal.detect.look import Interrupted, Look
 def late(look, seal=Look._seal):
     if look._give_way and any(it.core for it in look._old.values()):
         Look._seal = seal

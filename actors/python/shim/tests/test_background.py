@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterator
 
 import pytest
-from nbos_kernel.graph.work import command_of
+from nbos_kernel.internal.session.work import command_of
 from replica import DEADLINE, Child, Manifest
 
 KEY = "@work"

@@ -9,7 +9,7 @@ from test_detours import LIBRARY
 from test_reading import needs_torch
 from test_segments import sent
 
-from nbos_kernel.graph.postponed import must_wait
+from nbos_kernel.internal.apply.postponed import must_wait
 from nbos_kernel.wire.streams import Body
 
 ITEMS = """

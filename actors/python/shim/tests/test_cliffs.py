@@ -291,7 +291,7 @@ def test_a_pin_beside_the_items_of_a_large_cache_names_its_variable():
 
 @pytest.mark.parametrize("dtype, part", [("O,i4", lambda n: n), ("O,O", lambda n: slice(n, None)), ("O", lambda n: slice(n, n + 2))])
 def test_the_objects_of_an_array_are_read_once_for_all_its_views(monkeypatch, dtype, part):
-    from nbos_kernel.graph.walk import Walker
+    from nbos_kernel.internal.groups.walk import Walker
     from nbos_kernel.objects.singletons import Singletons
 
     whole, reads = pytest.importorskip("numpy").zeros(500, dtype), []

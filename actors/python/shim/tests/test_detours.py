@@ -10,7 +10,7 @@ from moving import moving
 LIBRARY = """
 import ctypes, queue, sys, weakref
 if "nbos_kernel" in sys.modules:
-    from nbos_kernel.graph import capture, scrub
+    from nbos_kernel.internal.detect import capture, scrub
     capture.FULL_PASS = capture._SHARE = 0
     scrub.Scrub._later = lambda *_: None
 _kept, _watched, level = queue.SimpleQueue(), weakref.WeakSet(), 0

@@ -10,7 +10,7 @@ import nbos_kernel
 
 PACKAGE = Path(nbos_kernel.__path__[0])
 # Each may import those before it. Files that lie in no folder: names that users and the node rely on.
-ORDER = ("stored", "forks", "compat", "wire", "project", "packages", "objects", "settings", "kinds", "extras", "gpu", "simulated", "graph", "audit", "saves", "callbacks", "run", "zygote", "__main__")
+ORDER = ("stored", "forks", "compat", "wire", "project", "packages", "objects", "settings", "kinds", "extras", "gpu", "simulated", "analyse", "groups", "encode", "session", "reach", "parts", "detect", "apply", "graph", "audit", "saves", "callbacks", "run", "zygote", "__main__")
 
 
 def imports(tree: ast.AST) -> Iterator[str]:
@@ -39,5 +39,5 @@ def test_folders_import_in_one_direction() -> None:
 
 
 def test_every_folder_has_its_place() -> None:
-    found = {path.name.removesuffix(".py") for path in PACKAGE.iterdir() if path.name not in ("__init__.py", "__pycache__", "py.typed")}
+    found = {path.name.removesuffix(".py") for path in (*PACKAGE.iterdir(), *PACKAGE.glob("internal/*/")) if path.name not in ("__init__.py", "__pycache__", "py.typed", "version.py")}
     assert found == {*ORDER, "internal"}

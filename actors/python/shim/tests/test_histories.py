@@ -6,10 +6,9 @@ from collections.abc import Iterator
 
 import pytest
 from beside import CRASH, MOVE, check_beside_plain
-from IPython.core.inputtransformer2 import TransformerManager
 from moving import Moving, moving
 
-from nbos_kernel.graph import histories
+from nbos_kernel.internal.analyse import histories
 from nbos_kernel.kinds import torch_history
 
 
@@ -34,7 +33,7 @@ from nbos_kernel.kinds import torch_history
     ],
 )
 def test_which_cells_can_use_a_history(code: str, needs: bool) -> None:
-    assert ("loss" in histories.used(code, TransformerManager().transform_cell)) == needs
+    assert ("loss" in histories.used(code)) == needs
 
 
 @pytest.fixture(scope="module")

@@ -12,8 +12,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from moving import DEADLINE, moving
 
-from nbos_kernel.graph.background import Background
-from nbos_kernel.graph.work import _children
+from nbos_kernel.internal.session.background import Background
+from nbos_kernel.internal.session.work import _children
 
 ROWS = "rows = [[n] for n in range(100_000)]"
 

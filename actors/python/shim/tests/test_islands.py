@@ -170,5 +170,5 @@ def test_a_standby_follows_random_changes(tmp_path, seed):
 
 
 def test_a_process_that_only_loads_knows_islands():
-    code = "import nbos_kernel.graph.apply, sys; sys.modules['nbos_kernel.rebuild'].island"
+    code = "import nbos_kernel.internal.apply.apply, sys; sys.modules['nbos_kernel.rebuild'].island"
     subprocess.run([sys.executable, "-c", code], check=True, cwd=Path(__file__).parents[1])

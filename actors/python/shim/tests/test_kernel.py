@@ -281,7 +281,7 @@ def test_what_is_changed_back_to_what_came_is_sent(pair: tuple[Child, Child]) ->
 
 def test_a_failing_capture_pins_and_says_so(child: Child) -> None:
     child.execute("old = [1]; kept = [2]")
-    child.execute("look = __import__('sys').modules['nbos_kernel.graph.look'].Look; real = look.run\n"
+    child.execute("look = __import__('sys').modules['nbos_kernel.internal.detect.look'].Look; real = look.run\n"
                   "def broken(*a):\n    look.run = real; raise RuntimeError('broken on purpose')")
     result = child.execute("look.run = broken; old.append(2)")
     assert result.status == "ok" and "NB0904" in result.stderr

@@ -339,3 +339,38 @@ def test_a_global_with_a_computed_name_travels(tmp_path, store: str, cell: str) 
     check_beside_plain(
         [with_library(tmp_path, source), cell, CRASH, "from lib import fortnight; fortnight.size", MOVE, "lib.fortnight.size"]
     )
+
+
+STARTS_ONCE = """
+import os
+FLAG, _owner, LIMIT = False, 0, 1
+def run():
+    global FLAG, _owner
+    if not FLAG:
+        _owner = os.getpid()
+        FLAG = True
+    return _owner == os.getpid(), LIMIT
+class Engine:
+    FLAG, _owner = False, 0
+    @classmethod
+    def run(cls):
+        if not cls.FLAG:
+            cls._owner = os.getpid()
+            cls.FLAG = True
+        return cls._owner == os.getpid()
+"""
+
+
+@pytest.mark.parametrize("flag", ["_started", "started"])
+@pytest.mark.parametrize("code", ["vars(options)", "options.__dict__", "for it in wanted.items(): setattr(lib, *it)"])
+def test_a_note_of_a_library_is_no_patch_of_a_cell_that_may_set_any_attribute(tmp_path, flag, code):
+    start = with_library(tmp_path, STARTS_ONCE.replace("FLAG", flag)) + "; import argparse; options = argparse.Namespace()"
+    use = "lib.run(), lib.Engine.run()"
+    check_beside_plain([start, "wanted = {'LIMIT': 5}", f"{code}\n{use}", MOVE, use, CRASH, use])
+
+
+def test_an_option_that_is_set_by_a_computed_name_moves_although_its_library_sets_it_too(tmp_path):
+    source = "LEVEL = _depth = 1\ndef reset():\n    global LEVEL, _depth\n    LEVEL = _depth = 1\n"
+    names = f"import tempfile; wanted = [(lib, 'LEVEL', 3), (lib, '_depth', 4), (tempfile, 'tempdir', {str(tmp_path)!r})]"
+    look = "lib.LEVEL, lib._depth, tempfile.gettempdir()"
+    check_beside_plain([with_library(tmp_path, source), names, "lib, tempfile\nfor it in wanted: setattr(*it)", CRASH, look])

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from nbos_kernel.graph.names import Bindings
+from nbos_kernel.internal.groups.names import Bindings
 
 
 @pytest.mark.parametrize("seed", range(5))

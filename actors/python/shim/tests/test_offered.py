@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import ast
 import re
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -22,7 +24,10 @@ def test_the_offered_names_and_signatures_are_those_of_the_snapshot() -> None:
 def test_released_modules_stay_and_new_ones_are_internal() -> None:
     found = {path.relative_to(PACKAGE).as_posix() for path in PACKAGE.rglob("*.py")}
     released = set((TESTS / "released_modules.txt").read_text().split())
-    assert released - found == set()
+    moved = [it.removesuffix(".py").replace("/", ".") for it in released - found]
+    subprocess.run(
+        [sys.executable, "-c", "".join(f"import nbos_kernel.{it}; nbos_kernel.{it}\n" for it in moved)], cwd=TESTS.parent, check=True
+    )
     # A file of these folders is found by its place, or is named by notebooks.
     assert {it for it in found - released if not it.startswith(("internal/", "kinds/", "compat/", "extras/", "callbacks/"))} == set()
 

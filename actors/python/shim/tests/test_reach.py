@@ -193,13 +193,13 @@ def test_a_collection_of_garbage_uses_up_the_time_but_once(child: Child, seconds
     child.execute(f"""
 class Node: pass
 nodes = [Node() for _ in range(2_000)]
-import gc, itertools, types, nbos_kernel.graph.reach
+import gc, itertools, types, nbos_kernel.internal.reach.reach
 def shows(*values):
     values = itertools.chain(values, itertools.repeat(values[-1]))
     return lambda: next(values)
-clock, count, before = shows({seconds}), shows({collections}), (nbos_kernel.graph.reach.time, gc.get_stats)
-nbos_kernel.graph.reach.time, gc.get_stats = types.SimpleNamespace(thread_time=clock), lambda: [{{'collections': count()}}]
+clock, count, before = shows({seconds}), shows({collections}), (nbos_kernel.internal.reach.reach.time, gc.get_stats)
+nbos_kernel.internal.reach.reach.time, gc.get_stats = types.SimpleNamespace(thread_time=clock), lambda: [{{'collections': count()}}]
 """)
     why = gpu(child, "len(nodes)")
-    child.execute("nbos_kernel.graph.reach.time, gc.get_stats = before")
+    child.execute("nbos_kernel.internal.reach.reach.time, gc.get_stats = before")
     assert why is None if answered else "more than can be looked through" in (why or "")

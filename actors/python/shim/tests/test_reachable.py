@@ -10,9 +10,9 @@ from moving import moving
 from test_detours import LIBRARY
 from test_scanner import INSTANCES, LISTS, SEEDS, TABLES, Graph, Pair, Plain
 
-from nbos_kernel.graph.groups import Group
-from nbos_kernel.graph.walk import Facts
-from nbos_kernel.internal.graph import reachable
+from nbos_kernel.internal.groups.groups import Group
+from nbos_kernel.internal.groups.walk import Facts
+from nbos_kernel.internal.reach import reachable
 
 np = pytest.importorskip("numpy")
 MUTABLE = (*INSTANCES, *LISTS, *TABLES, set, np.ndarray)

@@ -12,13 +12,13 @@ from pathlib import Path
 import pytest
 from test_segments import ROWS, Session, sent
 
-from nbos_kernel.graph.checkout import IF_NEEDED
+from nbos_kernel.internal.apply.checkout import IF_NEEDED
 
 needs_torch = pytest.mark.skipif(importlib.util.find_spec("torch") is None, reason="torch is not installed")
 
 # Writes down the variables of each walk and whether a cell waited for it, and how much Python has done for the cell.
 SPY = """
-from nbos_kernel.graph.look import Look
+from nbos_kernel.internal.detect.look import Look
 def spy(walk):
     def noted(look, *arguments):
         found = walk(look, *arguments)

@@ -20,7 +20,7 @@ from contextlib import closing, nullcontext
 import built_scanner  # noqa: F401
 import pytest
 
-import nbos_kernel.graph.pickler  # noqa: F401 - it loads the kinds
+import nbos_kernel.internal.encode.pickler  # noqa: F401 - it loads the kinds
 from nbos_kernel.internal.objects import layouts, scanner
 from nbos_kernel.internal.objects.heap import Heap, Scan, rules
 from nbos_kernel.internal.objects.loading import load

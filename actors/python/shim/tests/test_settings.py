@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-import nbos_kernel.graph.pickler  # noqa: F401 - it loads the rare settings
+import nbos_kernel.internal.encode.pickler  # noqa: F401 - it loads the rare settings
 from nbos_kernel.settings.ambient import providers
 from nbos_kernel.settings.libraries import libraries
 from nbos_kernel.internal.settings.opened import Opened

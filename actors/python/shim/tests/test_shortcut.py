@@ -9,8 +9,8 @@ from matplotlib.figure import Figure
 from moving import moving
 from test_segments import sent
 
-from nbos_kernel.graph import pickler  # noqa: F401 - it registers the kinds
-from nbos_kernel.graph.walk import Walker
+from nbos_kernel.internal.encode import pickler  # noqa: F401 - it registers the kinds
+from nbos_kernel.internal.groups.walk import Walker
 from nbos_kernel.internal.kinds import shortcut
 from nbos_kernel.objects.singletons import Singletons
 

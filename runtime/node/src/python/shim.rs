@@ -209,7 +209,7 @@ mod tests {
         let (emptied, cut, lost) = (
             "nbos_kernel/__init__.py",
             "nbos_kernel/__main__.py",
-            "nbos_kernel/graph/capture.py",
+            "nbos_kernel/internal/detect/capture.py",
         );
         fs::write(path.join(emptied), "").unwrap();
         fs::write(path.join(cut), &fs::read(path.join(cut)).unwrap()[..10]).unwrap();

@@ -18,7 +18,7 @@ use crate::core::{Action, Arrival, ChildCommand, Facts, Log, Micros, Passes, Pro
 use crate::state::CHECKOUT;
 
 /// A pass whose number has this bit is left out by a process that knows that it hides no change: `IF_NEEDED` in
-/// `nbos_kernel/graph/checkout.py`. So an undo beside a large variable does not wait for a look at that variable.
+/// `nbos_kernel/internal/apply/checkout.py`. So an undo beside a large variable does not wait for a look at that variable.
 const IF_NEEDED: u64 = 1 << 48;
 
 /// A fetch that may work later is tried again after this pause, for so long.

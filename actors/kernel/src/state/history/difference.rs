@@ -14,7 +14,7 @@ use super::tally::weight;
 use super::{Cause, Checkout, Lifetime, Point};
 use crate::state::{Delta, KernelState, Record, Stale, Unkept};
 
-/// The key of the group that makes a delta a checkout: `KEY` in `nbos_kernel/graph/checkout.py`. The manifest never has it.
+/// The key of the group that makes a delta a checkout: `KEY` in `nbos_kernel/internal/apply/checkout.py`. The manifest never has it.
 pub(crate) const CHECKOUT: &str = "@checkout";
 
 /// How the keys begin of the groups without variables that a process can take back in place: classes, IPython's own places, figures and the

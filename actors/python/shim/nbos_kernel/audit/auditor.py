@@ -20,9 +20,9 @@ from typing import Any
 
 import nbos_kernel
 from nbos_kernel.audit.digest import Digest, Own
-from nbos_kernel.graph.background import Background
-from nbos_kernel.graph.capture import Capture
-from nbos_kernel.graph.session import Session
+from nbos_kernel.internal.detect.capture import Capture
+from nbos_kernel.internal.session.background import Background
+from nbos_kernel.internal.session.session import Session
 from nbos_kernel.objects.pins import BOOK, Placeholder, is_absent
 from nbos_kernel.packages import environment
 from nbos_kernel.settings import collector

@@ -15,8 +15,8 @@ from IPython.core.interactiveshell import InteractiveShell
 from traitlets.config import Config
 
 from nbos_kernel.audit.digest import Digest, Own
-from nbos_kernel.graph.apply import Apply
-from nbos_kernel.graph.session import Session
+from nbos_kernel.internal.apply.apply import Apply
+from nbos_kernel.internal.session.session import Session
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import environment
 from nbos_kernel.wire import frames

@@ -18,7 +18,7 @@ from nbos_kernel.settings.modules import TRACKED
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 # Variables that were looked for in the modules, and where they are.
 _HOMES: dict[int, tuple[Any, tuple[str, str] | None]] = {}

@@ -13,7 +13,7 @@ from nbos_kernel.objects.pins import Placeholder
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 _DIALECT: Any = type(csv.get_dialect("excel"))
 _READER: Any = type(csv.reader(()))

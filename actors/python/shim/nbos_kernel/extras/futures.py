@@ -12,7 +12,7 @@ from nbos_kernel.kinds.instances import real_attributes
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 
 class Future(Described):

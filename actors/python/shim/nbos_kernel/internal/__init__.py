@@ -1,1 +1,1 @@
-"""New modules, which are not offered. Each folder here belongs to the package's folder of the same name."""
+"""Modules that are not offered. The package's ``__init__`` gives each folder its place."""

@@ -23,7 +23,7 @@ from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 # An image of up to so many bytes, with attributes of these classes, becomes a node of a heap.
 _SMALL, _PLAIN = 1 << 18, ATOMS | {dict}

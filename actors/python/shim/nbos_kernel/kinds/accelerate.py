@@ -12,7 +12,7 @@ from nbos_kernel.objects.kind import Kind
 from nbos_kernel.objects.rebuild import bare, set_state
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 
 class ToFullPrecision(Kind):

@@ -33,8 +33,8 @@ from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
-    from nbos_kernel.graph.walk import Walker
+    from nbos_kernel.internal.encode.pickler import StatePickler
+    from nbos_kernel.internal.groups.walk import Walker
 
 # What `type` itself puts into a class: neither sent nor removed.
 _OWN = frozenset(

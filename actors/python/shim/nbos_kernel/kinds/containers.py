@@ -22,7 +22,7 @@ from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 # A class stands here under the identity of its ``__dict__``, which lives as long as the class.
 _CLASSES = weakref.WeakValueDictionary[int, type]()

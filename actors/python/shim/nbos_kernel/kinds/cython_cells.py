@@ -23,7 +23,7 @@ from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.settings.setting import Setting
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 _MAGIC = "Cython.Build.IpythonMagic"
 _FUNCTIONS = ("DefNode", "CFuncDefNode")

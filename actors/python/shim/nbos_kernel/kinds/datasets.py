@@ -15,7 +15,7 @@ from nbos_kernel.project.disks import DISKS
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 # Bytes of a table that travels. Each cell that can touch it reads it once more, and other hosts keep it in memory.
 _LARGEST = 128 << 20

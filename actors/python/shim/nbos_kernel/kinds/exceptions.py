@@ -17,7 +17,7 @@ from nbos_kernel.objects.kind import Kind
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 # Since Python 3.11.
 _GROUP: Any = getattr(builtins, "BaseExceptionGroup", ())

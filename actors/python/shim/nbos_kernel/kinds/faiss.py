@@ -19,7 +19,7 @@ from nbos_kernel.objects.kind import Kind
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 # A block of so many bytes stays in the processor's cache.
 _BLOCK = 256 << 10

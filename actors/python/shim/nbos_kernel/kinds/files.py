@@ -24,7 +24,7 @@ from nbos_kernel.project.disks import DISKS
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 
 _BUFFERED = (io.BufferedReader, io.BufferedWriter, io.BufferedRandom)

@@ -33,8 +33,8 @@ from nbos_kernel.settings.modules import TRACKED
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
-    from nbos_kernel.graph.walk import Walker
+    from nbos_kernel.internal.encode.pickler import StatePickler
+    from nbos_kernel.internal.groups.walk import Walker
 
 _LRU_CACHE = type(functools.lru_cache(lambda: 0))
 # A cache that was hit more often starts with a smaller count: each hit is repeated where it is loaded.

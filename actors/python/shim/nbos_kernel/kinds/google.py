@@ -15,8 +15,8 @@ from nbos_kernel.internal.kinds.parts import words_of
 from nbos_kernel.objects.kind import Call, Kind
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
-    from nbos_kernel.graph.walk import Walker
+    from nbos_kernel.internal.encode.pickler import StatePickler
+    from nbos_kernel.internal.groups.walk import Walker
 
 _CLASSES = "Message RepeatedCompositeContainer RepeatedScalarContainer MessageMapContainer ScalarMapContainer".split()
 

@@ -11,7 +11,7 @@ from nbos_kernel.objects.kind import Call, Found, Kind, Type, full_name
 from nbos_kernel.objects.originals import original
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 
 class Memory(Kind):

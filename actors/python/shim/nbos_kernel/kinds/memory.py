@@ -11,7 +11,7 @@ from nbos_kernel.objects.rebuild import set_state
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 _DATA: Any = ctypes.Structure.__mro__[1]
 

@@ -34,9 +34,9 @@ from nbos_kernel.objects.survey import MANY, is_value
 from nbos_kernel.project.disks import DISKS
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
-    from nbos_kernel.graph.reach import Search
-    from nbos_kernel.graph.walk import Walker
+    from nbos_kernel.internal.encode.pickler import StatePickler
+    from nbos_kernel.internal.groups.walk import Walker
+    from nbos_kernel.internal.reach.reach import Search
 
 # A view of which nothing else is left travels without the rest of its root, if that saves this much.
 _WORTH_CUTTING = 1 << 16

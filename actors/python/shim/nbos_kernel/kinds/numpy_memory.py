@@ -23,7 +23,7 @@ from nbos_kernel.objects.survey import MANY
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.walk import Walker
+    from nbos_kernel.internal.groups.walk import Walker
 
 # What an array has of the mapped file that it lies in.
 LENDER_ATTRIBUTES = ("_mmap",)

@@ -24,8 +24,8 @@ from nbos_kernel.objects.survey import MANY
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
-    from nbos_kernel.graph.walk import Walker
+    from nbos_kernel.internal.encode.pickler import StatePickler
+    from nbos_kernel.internal.groups.walk import Walker
 
 # What is made again with a frame. Anything else that is in its dictionary and not in its state was put there by the
 # notebook, or belongs to a class whose `_metadata` leaves out what pandas has in its own (a series' name).

@@ -35,7 +35,7 @@ from nbos_kernel.project.disks import DISKS
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 OWNS_NATIVE = "it owns something in compiled code, which only this process has"
 

@@ -17,7 +17,7 @@ from nbos_kernel.objects.digests import Named
 from nbos_kernel.objects.kind import Kind, Sharing
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 
 class Validator(Named):

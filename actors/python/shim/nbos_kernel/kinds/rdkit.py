@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from nbos_kernel.objects.kind import Kind
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 
 class Molecule(Kind):

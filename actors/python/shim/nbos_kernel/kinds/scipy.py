@@ -12,7 +12,7 @@ from nbos_kernel.objects.kind import Found, Kind
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 
 class Tree(Kind):

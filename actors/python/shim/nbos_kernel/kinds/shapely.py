@@ -17,7 +17,7 @@ from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 # A geometry never changes, so a serial number can stand for it. This table has them by address.
 _SERIALS: dict[int, tuple[int, Any]] = {}

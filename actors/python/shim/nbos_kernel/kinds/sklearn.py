@@ -12,7 +12,7 @@ from nbos_kernel.kinds import numpy_memory as arrays
 from nbos_kernel.objects.kind import Call, Found, Kind
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 
 class DecisionTree(Kind):

@@ -37,7 +37,7 @@ from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 # Other versions keep their own hooks.
 _IS_KNOWN = (3, 8) <= tuple(map(int, spacy.__version__.split(".")[:2])) < (4, 0)

@@ -25,7 +25,7 @@ from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 # Settings that a connection has and its database does not: those that matter while a database is filled, and those after.
 _FIRST = ("temp_store", "cache_size", "synchronous", "secure_delete", "ignore_check_constraints", "trusted_schema", "legacy_alter_table")

@@ -28,9 +28,9 @@ from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
-    from nbos_kernel.graph.reach import Search
-    from nbos_kernel.graph.walk import Walker
+    from nbos_kernel.internal.encode.pickler import StatePickler
+    from nbos_kernel.internal.groups.walk import Walker
+    from nbos_kernel.internal.reach.reach import Search
 
 _WHY = "it works only in the process that made it"
 _SUSPENDABLE = (types.GeneratorType, types.AsyncGeneratorType, types.CoroutineType)

@@ -23,7 +23,7 @@ from nbos_kernel.objects.kind import Call, Found, Sharing
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 # A table notes under this name on its handle how such a handle is made.
 _TABLE = "nbos_table"

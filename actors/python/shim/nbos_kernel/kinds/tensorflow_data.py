@@ -15,7 +15,7 @@ from nbos_kernel.objects.kind import Found
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 # Bytes of tensors in a dataset that travels. Each variable with a dataset keeps a copy of them.
 _LARGEST = 256 << 20

@@ -22,7 +22,7 @@ from nbos_kernel.objects.kind import Call, Found, Kind
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 SEEDED = "TensorFlow does not show how far its seeded random numbers have come"
 

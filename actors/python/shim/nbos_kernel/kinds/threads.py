@@ -23,7 +23,7 @@ from nbos_kernel.objects.kind import Call, Found, Kind, full_name
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 _LOCK, _RLOCK = type(threading.Lock()), type(threading.RLock())
 _JOIN_SECONDS = 60

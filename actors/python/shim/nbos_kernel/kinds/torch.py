@@ -35,9 +35,9 @@ from nbos_kernel.objects.pins import HISTORY, Pin, Placeholder
 from nbos_kernel.wire.streams import BUFFER_MIN
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
-    from nbos_kernel.graph.reach import Search
-    from nbos_kernel.graph.walk import Walker
+    from nbos_kernel.internal.encode.pickler import StatePickler
+    from nbos_kernel.internal.groups.walk import Walker
+    from nbos_kernel.internal.reach.reach import Search
 
 _FEW_BYTES = BUFFER_MIN // 4
 # What a tensor may be asked for, where it stays.

@@ -13,7 +13,7 @@ from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.kind import Found, Kind
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 # The compiler sets the attributes that begin so.
 _OF_COMPILER = ("_torchdynamo_", "_isolate_recompiles_id", "get_compiler_config", "aot_compile", "__wrapped__")

@@ -19,7 +19,7 @@ from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 _WORKS_HERE = "it works only in the process that made it"
 # torch hands out so many streams of each priority in turn.

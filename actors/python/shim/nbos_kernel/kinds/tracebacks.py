@@ -18,7 +18,7 @@ from nbos_kernel.objects.kind import Kind
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 _DEEPEST = 200  # a recursion error has a thousand frames of no interest; these are the outermost
 # These generators of `_caller` are not in use.

@@ -11,7 +11,7 @@ from nbos_kernel.objects.rebuild import Context, bare
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 _OF_COMPILER = frozenset({"device_caches", "hash", "used_global_vals", "CompiledKernel", "ASTSource", "compile"})
 

@@ -16,8 +16,8 @@ from nbos_kernel.objects.digests import Named
 from nbos_kernel.objects.kind import Call, Kind, Sharing, Type
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
-    from nbos_kernel.graph.walk import Walker
+    from nbos_kernel.internal.encode.pickler import StatePickler
+    from nbos_kernel.internal.groups.walk import Walker
 
 WORKS_HERE = "it works only in the process that made it"
 

@@ -30,8 +30,8 @@ from nbos_kernel.settings import modules
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
-    from nbos_kernel.graph.walk import Walker
+    from nbos_kernel.internal.encode.pickler import StatePickler
+    from nbos_kernel.internal.groups.walk import Walker
 
 
 class Value(Shown):

@@ -75,6 +75,18 @@ def owner_of(module: str, path: str) -> tuple[Any, str]:
     return owner, attribute
 
 
+def key_of_attribute(owner: Any, name: str) -> tuple[str, str] | None:
+    """The name under which every process finds this attribute, if there is one."""
+    if issubclass(type(owner), type):
+        module, path = owner.__module__, f"{owner.__qualname__}.{name}"
+        found: Any = sys.modules.get(module)
+        for part in owner.__qualname__.split("."):
+            found = getattr(found, part, None)
+        return (module, path) if found is owner or ORIGINALS.known(module, owner.__qualname__) else None
+    module = owner.__name__
+    return (module, name) if sys.modules.get(module) is owner else None
+
+
 # One a process: pickles ask for originals.
 ORIGINALS = Originals()
 

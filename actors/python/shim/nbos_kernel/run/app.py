@@ -24,9 +24,9 @@ from traitlets import Type
 from traitlets.config import Config
 
 from nbos_kernel.compat import check
-from nbos_kernel.graph import ports
 from nbos_kernel.internal.kinds import sql_functions
 from nbos_kernel.internal.run import ending, repeats
+from nbos_kernel.internal.session import ports
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import environment
 from nbos_kernel.run import comm_routes, debugger, exits, gpu_magic, history_magics, lean, saver

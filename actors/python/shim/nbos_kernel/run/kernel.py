@@ -27,18 +27,19 @@ from nbos_kernel.compat import check
 from nbos_kernel.gpu import devices
 from nbos_kernel.gpu.cuda import CUDA
 from nbos_kernel.gpu.offload import Failed
-from nbos_kernel.graph import checkout, static
-from nbos_kernel.graph.apply import Apply
-from nbos_kernel.graph.background import SUBSHELLS
-from nbos_kernel.graph.capture import Capture
-from nbos_kernel.graph.scrub import OF_READER, Scrub
-from nbos_kernel.graph.session import Session
+from nbos_kernel.internal.analyse.plan import Plan
+from nbos_kernel.internal.apply import checkout
+from nbos_kernel.internal.apply.apply import Apply
 from nbos_kernel.internal.audit.check import Check
-from nbos_kernel.internal.graph import chores
+from nbos_kernel.internal.detect.capture import Capture
+from nbos_kernel.internal.detect.scrub import OF_READER, Scrub
+from nbos_kernel.internal.reach import chores
 from nbos_kernel.internal.run import ending
 from nbos_kernel.internal.run.gpu_lease import GpuLease
 from nbos_kernel.internal.run.gpu_release import GpuRelease
 from nbos_kernel.internal.run.inbox import Inbox
+from nbos_kernel.internal.session.background import SUBSHELLS
+from nbos_kernel.internal.session.session import Session
 from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.pins import BOOK
@@ -89,7 +90,7 @@ class Kernel(TurnKernel):
         # Subshells run cells beside the main one. Counting them tells whether the namespace stands still.
         self._count_lock = threading.Lock()
         self._running = 0
-        self._main_plan: static.Plan | None = None
+        self._main_plan: Plan | None = None
         self._numbered = False
         self._extensions = Extensions()
         # The code of the cell that is about to run, if it says which packages it needs.
@@ -195,7 +196,7 @@ class Kernel(TurnKernel):
                 self._numbered = False  # a cell that this one runs inside has no number
             if self.shell.ast_transformers:
                 plan.everything = True
-            static.analyse(nodes, self.shell.transform_cell, plan)
+            plan.add_statements(nodes)
         except Exception:  # noqa: BLE001 - code that cannot be analysed can still run
             plan.everything = True
         while self._state.deferred and (keys := self._capture.deferred()):
@@ -326,7 +327,7 @@ class Kernel(TurnKernel):
         self._numbered = store_history and not silent
         self._check.cell_begins(warn if self._numbered else None)
         for expression in (user_expressions or {}).values():
-            static.add_source(str(expression), self.shell.transform_cell, self._main_plan)
+            self._main_plan.add_source(str(expression))
         try:
             with self._gpus(request, [code, *map(str, (user_expressions or {}).values())]) as errors:
                 with self._saver.cell(code, is_numbered=self._numbered), self._courier.cell():

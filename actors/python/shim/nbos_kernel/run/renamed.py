@@ -10,8 +10,8 @@ import os
 from contextlib import suppress
 from typing import Any
 
-from nbos_kernel.graph.session import Session
 from nbos_kernel.internal.project import renames
+from nbos_kernel.internal.session.session import Session
 from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.kinds import logs
 from nbos_kernel.settings.paths import Directory, SearchPath

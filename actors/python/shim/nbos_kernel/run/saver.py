@@ -15,10 +15,10 @@ from IPython.core.error import UsageError
 from nbos_kernel.audit.auditor import Audit
 from nbos_kernel.gpu.cuda import CUDA
 from nbos_kernel.gpu.devices import gpus
-from nbos_kernel.graph.capture import Capture
-from nbos_kernel.graph.session import Session
-from nbos_kernel.graph.unsent import take_back
 from nbos_kernel.internal.audit.check import Check
+from nbos_kernel.internal.detect.capture import Capture
+from nbos_kernel.internal.session.session import Session
+from nbos_kernel.internal.session.unsent import take_back
 from nbos_kernel.internal.wire import pages
 from nbos_kernel.run.shield import Shield
 from nbos_kernel.saves.points import ITERATOR, Cell, Outcome, Point, warn, warn_of_failure

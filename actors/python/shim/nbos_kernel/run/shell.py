@@ -10,7 +10,7 @@ from ipykernel import zmqshell
 from IPython.core.interactiveshell import ExecutionResult
 
 from nbos_kernel.gpu.offload import Failed
-from nbos_kernel.internal.graph import unnamed
+from nbos_kernel.internal.reach import unnamed
 from nbos_kernel.packages.script import ScriptError
 from nbos_kernel.run import boards
 from nbos_kernel.settings.visible import VISIBLE

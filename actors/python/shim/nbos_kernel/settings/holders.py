@@ -30,10 +30,9 @@ from nbos_kernel.compat import lazy_imports
 from nbos_kernel.internal.settings import contents
 from nbos_kernel.objects.classify import ATOMS, FROZEN_DICT, is_a
 from nbos_kernel.objects.libraries import is_compiled_function, library_of
-from nbos_kernel.objects.originals import MISSING, ORIGINALS
+from nbos_kernel.objects.originals import MISSING, ORIGINALS, key_of_attribute
 from nbos_kernel.settings import statements
 from nbos_kernel.settings.modules import is_made_here
-from nbos_kernel.settings.patches import key_of_attribute
 
 # How a holder has a value: as an attribute, under a key, in a cell of its closure, as the whole content of a list or a set, or as the
 # value of a context variable.

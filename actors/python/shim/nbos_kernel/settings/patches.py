@@ -12,7 +12,6 @@ notebook may hold it, call it and put it back.
 
 from __future__ import annotations
 
-import ast
 import functools
 import gc
 import math
@@ -24,12 +23,12 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from nbos_kernel.compat import lazy_imports
-from nbos_kernel.internal.objects import parsing
 from nbos_kernel.internal.objects.by_class import module_name
+from nbos_kernel.internal.settings import writers
 from nbos_kernel.objects.bytecode import code_stores
 from nbos_kernel.objects.classify import defines, is_a, is_notebook_class
-from nbos_kernel.objects.libraries import library_of
-from nbos_kernel.objects.originals import MISSING, ORIGINALS, owner_of
+from nbos_kernel.objects.libraries import KNOWN, library_of
+from nbos_kernel.objects.originals import MISSING, ORIGINALS, key_of_attribute, owner_of
 from nbos_kernel.objects.pins import Placeholder, recipe_of
 from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.settings.modules import TRACKED, is_made_here, is_own_module
@@ -56,8 +55,6 @@ _NOISE = frozenset(
     "__static_attributes__ __firstlineno__ last_type last_value last_traceback last_exc displayhook _".split()
 )
 _ANY_NAME = frozenset({"setattr", "delattr", "__setattr__", "__delattr__", "__dict__", "vars"})
-# This module notes in plain values that CUDA runs, and on which GPUs. Such a note would break CUDA in another process.
-_OF_PROCESS = "torch.cuda"
 # Its objects are this process's; `options` and `hooks` take care of those that the notebook changes.
 SHELL = frozenset({"IPython", "ipykernel", "nbos_kernel", "__main__", "sys", "builtins"})
 PLAIN = frozenset({int, float, complex, str, bytes, bool, type(None), tuple, list, dict, set})
@@ -88,7 +85,8 @@ class Patches(Setting):
         # Attributes that the cell, or a function it names, sets or deletes.
         self._stores: set[str] = set()
         self._texts: set[str] = set()
-        # What the text of the cell sets, by the identity of the module or class; None until it is asked for.
+        self._targets: set[tuple[str, ...]] = set()
+        # The targets by the identity of their module or class; None until they are asked for.
         self._set: set[tuple[int, str]] | None = None
         self._late: list[tuple[Any, str, Any]] = []
         self._libraries: set[type] = set()
@@ -116,7 +114,7 @@ class Patches(Setting):
 
     def midway(self, scope: Scope) -> None:
         self._stores |= scope.stores
-        self._texts, self._set = scope.texts, None
+        self._texts, self._targets, self._set = scope.texts, scope.targets, None
         for owner in self._reached(scope):
             if id(owner) in self._base:
                 continue
@@ -127,7 +125,7 @@ class Patches(Setting):
 
     def look(self, scope: Scope) -> None:
         self._stores |= scope.stores
-        self._texts, self._set = scope.texts, None
+        self._texts, self._targets, self._set = scope.texts, scope.targets, None
         # First: a check takes what it finds as known.
         for home, name, setters in _HOOKS:
             self._check_hook(home, name, setters, scope)
@@ -275,8 +273,7 @@ class Patches(Setting):
         if not isinstance(name, str) or is_a(value, types.ModuleType):
             return False
         if self._set is None:
-            inputs = self._namespace.get("_ih")
-            self._set = set(_set_in(inputs[-1], self._namespace)) if type(inputs) is list and inputs else set()
+            self._set = {(id(_found_at(path, self._namespace)), name) for *path, name in self._targets}
         if (id(owner), name) in self._set or (type(value) in PLAIN and any(text.rpartition(".")[2] == name for text in self._texts)):
             return True
         if is_a(value, type) and vars(owner).get("__name__") == module_name(value) == "unittest.mock":
@@ -321,9 +318,10 @@ class Patches(Setting):
         if name in self._stores or name in scope.texts or any(text.endswith("." + name) for text in scope.texts):
             return True
         # A file has so many names that some equal those of a library's notes about its process.
-        if home != _OF_PROCESS and any(it in scope.names and it not in scope.far for it in (name, *_ANY_NAME)):
-            # An object that a library made is the library's doing.
-            return (type(value) in PLAIN and not is_equal_constant(value, before)) or value is MISSING or self._of_notebook(value, 2)
+        may_be_set = any(it in scope.names and it not in scope.far for it in (name, *_ANY_NAME))
+        if may_be_set and (value is MISSING or (_is_data(home, value) and not is_equal_constant(value, before))):
+            if not _is_own_note(home, name):
+                return True
         return self._of_notebook(value, 2)
 
     def _of_notebook(self, value: Any, depth: int) -> bool:
@@ -450,6 +448,22 @@ def _is_of_cells(owner: Any, name: str) -> bool:
     return owner is sys.modules["builtins"] and name in Context.shell.builtin_trap.auto_builtins
 
 
+def _is_data(home: str, value: Any) -> bool:
+    """An object that a library has made is the library's doing, and so is a tuple of its own objects."""
+    if type(value) is tuple and value:
+        return not all(library_of(it, frozenset()) == home.partition(".")[0] != "builtins" for it in value)
+    return type(value) in PLAIN
+
+
+def _is_own_note(home: str, name: str) -> bool:
+    """Whether the module's own functions set this attribute, as they note that an engine runs. The note would be false in another
+    process. The census judges such a place. A known library has no census, so its public names remain patches."""
+    if not name.startswith("_") and home.partition(".")[0] in KNOWN:
+        return False
+    found = writers.of((home,), name, is_table=False)
+    return bool(found.fillers or found.setters)
+
+
 def _is_own(module: Any) -> bool:
     """A module of the notebook is tracked only after the cell that imports it."""
     return type(module) is str and is_own_module(module, sys.modules.get(module))
@@ -471,22 +485,12 @@ def _set(owner: Any, name: str, value: Any) -> None:
         delattr(owner, name)
 
 
-def _set_in(text: str, space: dict[str, Any]) -> Iterator[tuple[int, str]]:
-    """The attributes of modules, classes and other objects that a cell sets by their names (``np.float = float``)."""
-    try:
-        tree = parsing.parsed(text)
-    except (SyntaxError, ValueError):
-        return
-    for node in ast.walk(tree):
-        if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store):
-            owner, path = node.value, []
-            while isinstance(owner, ast.Attribute):
-                path.append(owner.attr)
-                owner = owner.value
-            it = space.get(owner.id) if isinstance(owner, ast.Name) else None
-            for name in reversed(path):
-                it = vars(it).get(name) if is_a(it, types.ModuleType, type) else None
-            yield id(it), node.attr
+def _found_at(path: list[str], space: dict[str, Any]) -> Any:
+    """The object that a dotted name leads to through modules and classes."""
+    it = space.get(path[0])
+    for name in path[1:]:
+        it = vars(it).get(name) if is_a(it, types.ModuleType, type) else None
+    return it
 
 
 def _is_known_as(it: Any, key: Key) -> bool:
@@ -497,18 +501,6 @@ def _is_known_as(it: Any, key: Key) -> bool:
         return it.__qualname__ == key[1] and it.__module__.partition(".")[0] == key[0].partition(".")[0]
     except Exception:  # noqa: BLE001 - an object of a library that has no name
         return False
-
-
-def key_of_attribute(owner: Any, name: str) -> Key | None:
-    """The name under which every process finds this attribute, if there is one."""
-    if is_a(owner, type):
-        module, path = owner.__module__, f"{owner.__qualname__}.{name}"
-        found: Any = sys.modules.get(module)
-        for part in owner.__qualname__.split("."):
-            found = getattr(found, part, None)
-        return (module, path) if found is owner or ORIGINALS.known(module, owner.__qualname__) else None
-    module = owner.__name__
-    return (module, name) if sys.modules.get(module) is owner else None
 
 
 def _is_of_debugger(hook: Any) -> bool:

@@ -44,6 +44,7 @@ class Scope:
     far: set[str] = field(default_factory=set)  # these of the names stand neither in the cell nor in its functions
     loaded: set[str] = field(default_factory=set)  # the last statement has only imported these modules
     foreign: bool = False  # it has run code that nbos has not read, which may call any setter
+    targets: set[tuple[str, ...]] = field(default_factory=set)  # dotted names that it sets
 
     def reaches(self, names: Iterable[str]) -> bool:
         return self.everything or self.foreign or not self.names.isdisjoint(names)

@@ -16,10 +16,10 @@ import types
 from typing import Any
 
 from nbos_kernel.objects.libraries import library_of
-from nbos_kernel.objects.originals import ORIGINALS, owner_of
+from nbos_kernel.objects.originals import ORIGINALS, key_of_attribute, owner_of
 from nbos_kernel.objects.pins import Placeholder
 from nbos_kernel.settings.modules import is_of_notebook
-from nbos_kernel.settings.patches import Key, Patches, key_of_attribute
+from nbos_kernel.settings.patches import Key, Patches
 from nbos_kernel.settings.places import PLACE_PREFIX, Scope
 from nbos_kernel.settings.setting import Setting
 

@@ -14,17 +14,17 @@ from dataclasses import dataclass, field
 from nbos_kernel.audit.auditor import distrust
 from nbos_kernel.audit.digest import Own
 from nbos_kernel.gpu.driver import DRIVER, NATIVE
-from nbos_kernel.graph.capture import Capture
-from nbos_kernel.graph.groups import Group, is_class
-from nbos_kernel.graph.scrub import Send
-from nbos_kernel.graph.session import Session
 from nbos_kernel.internal.audit import trust
 from nbos_kernel.internal.audit.comparison import SUSPECTS
 from nbos_kernel.internal.audit.description import Describer, Description
 from nbos_kernel.internal.audit.ledger import Ledger, mark_of
 from nbos_kernel.internal.audit.trial import CRASHED, LARGE, Examiner, Trial, Undecided, size_of
 from nbos_kernel.internal.audit.trust import package_of
+from nbos_kernel.internal.detect.capture import Capture
+from nbos_kernel.internal.detect.scrub import Send
+from nbos_kernel.internal.groups.groups import Group, is_class
 from nbos_kernel.internal.kinds import unhooked
+from nbos_kernel.internal.session.session import Session
 from nbos_kernel.objects.kind import full_name
 from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.packages import environment

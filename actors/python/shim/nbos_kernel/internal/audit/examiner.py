@@ -16,10 +16,10 @@ import threading
 from typing import Any, BinaryIO
 
 from nbos_kernel.audit.scratch import Scratch
-from nbos_kernel.graph.groups import is_class
 from nbos_kernel.internal.audit.comparison import Comparison
 from nbos_kernel.internal.audit.description import Describer
 from nbos_kernel.internal.audit.trial import CRASHED, Part
+from nbos_kernel.internal.groups.groups import is_class
 from nbos_kernel.settings.torch_options import neutral
 from nbos_kernel.settings.visible import VISIBLE
 from nbos_kernel.wire import streams

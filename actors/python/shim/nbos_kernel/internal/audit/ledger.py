@@ -10,12 +10,12 @@ import json
 import marshal
 from typing import Any
 
-from nbos_kernel.graph.groups import Group
-from nbos_kernel.graph.session import Session
 from nbos_kernel.internal.audit import trust
 from nbos_kernel.internal.audit.description import Description
 from nbos_kernel.internal.audit.trust import Trust
+from nbos_kernel.internal.groups.groups import Group
 from nbos_kernel.internal.kinds import unhooked
+from nbos_kernel.internal.session.session import Session
 from nbos_kernel.objects.digests import hash_of
 from nbos_kernel.objects.kind import full_name
 from nbos_kernel.objects.pins import Placeholder

@@ -21,9 +21,9 @@ from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple
 
 from nbos_kernel.audit.auditor import environment_of_scratch
-from nbos_kernel.graph.groups import Group, class_member, is_class
-from nbos_kernel.graph.session import Session
 from nbos_kernel.internal.audit.description import Description
+from nbos_kernel.internal.groups.groups import Group, class_member, is_class
+from nbos_kernel.internal.session.session import Session
 from nbos_kernel.objects.kind import Kind
 from nbos_kernel.settings.places import is_place
 from nbos_kernel.settings.visible import NAME as VISIBLE_GPUS

@@ -32,8 +32,9 @@ PLACES = frozenset({"device", "is_cuda", "is_cpu", "get_device"})
 _OWN_LOOKS = frozenset(
     "__set__ grad_fn retains_grad untyped_storage _base _is_view _version _backward_hooks _post_accumulate_grad_hooks".split()
 )
-_OWN_CODE = tuple(
-    f"nbos_kernel.{it}" for it in ("graph.", "audit.", "gpu.", "internal.gpu.", "internal.kinds.", "internal.graph.", "wire.side")
+_OWN_CODE = (
+    *(f"nbos_kernel.{it}" for it in ("audit.", "gpu.", "wire.side")),
+    *(f"nbos_kernel.internal.{it}." for it in "gpu kinds analyse groups encode session reach parts detect apply".split()),
 )
 # `torch::utils::set_requires_device_init`, and the number of `c10::DeviceType::CUDA`.
 _START_AGAIN, _CUDA = "_ZN5torch5utils24set_requires_device_initEN3c1010DeviceTypeEb", 1

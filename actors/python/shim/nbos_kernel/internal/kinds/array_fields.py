@@ -19,8 +19,8 @@ from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.settings.modules import is_made_here
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
-    from nbos_kernel.graph.walk import Walker
+    from nbos_kernel.internal.encode.pickler import StatePickler
+    from nbos_kernel.internal.groups.walk import Walker
 
 # The fields of these classes are not read again, because a getter may copy much.
 _WITHOUT_ARRAYS = by_class.forgetful_set()

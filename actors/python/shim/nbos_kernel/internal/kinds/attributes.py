@@ -11,7 +11,7 @@ from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.kind import Call, Found, Kind, full_name
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 OLDER_NODES = "some nodes of the cluster have not been upgraded yet"
 

@@ -24,7 +24,7 @@ from nbos_kernel.objects.kind import Call
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 # A cache lies at most so many references away from its class or constructor.
 _CACHE_DEPTH = 5

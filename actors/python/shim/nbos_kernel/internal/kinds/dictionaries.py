@@ -16,7 +16,7 @@ from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.objects.rebuild import Context
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 # The pickle of the pairs follows these bytes.
 MARK = b"\1\0\0\0"

@@ -21,7 +21,7 @@ from nbos_kernel.settings.modules import TRACKED
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.walk import Walker
+    from nbos_kernel.internal.groups.walk import Walker
 
 # The globals are those of an installed module, of the notebook, or of one of the user's files, which has an id and a name.
 _Home = str | None | tuple[str, str]

@@ -21,7 +21,7 @@ from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 # Through this cell, code in an annotation sees the names of its class.
 _CLASS_SCOPE = "__classdict__"

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from nbos_kernel.objects.rebuild import Context
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 
 def whole(pickler: StatePickler, obj: Any) -> Any:

@@ -13,7 +13,7 @@ from nbos_kernel.objects.survey import MANY
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.walk import Walker
+    from nbos_kernel.internal.groups.walk import Walker
 
 
 def walk(walker: Walker, obj: Any) -> bool:

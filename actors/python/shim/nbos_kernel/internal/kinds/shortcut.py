@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from nbos_kernel.objects.classify import ATOMS
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.walk import Walker
+    from nbos_kernel.internal.groups.walk import Walker
 
 # A longer container, or a longer run of containers, may be the user's data, which the walker can give to the scanner.
 _SHORT, _RUN = 16, 256

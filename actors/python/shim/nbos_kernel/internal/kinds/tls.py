@@ -20,7 +20,7 @@ from nbos_kernel.objects.kind import Found, full_name
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.internal.encode.pickler import StatePickler
 
 # A start-up file may have put a derived class under this name.
 _CONTEXT: Any = ssl.SSLContext.__mro__[-3]

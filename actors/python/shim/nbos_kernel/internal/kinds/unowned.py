@@ -19,8 +19,8 @@ from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.settings.modules import is_made_here
 
 if TYPE_CHECKING:
-    from nbos_kernel.graph.pickler import StatePickler
-    from nbos_kernel.graph.walk import Walker
+    from nbos_kernel.internal.encode.pickler import StatePickler
+    from nbos_kernel.internal.groups.walk import Walker
 
 WHY = "it is a part of another compiled object, and their copies would be separate"
 # So many objects of a variable are searched.

@@ -19,9 +19,9 @@ from typing import Any
 import zmq
 
 from nbos_kernel.compat import stdlib
-from nbos_kernel.graph.session import Session
+from nbos_kernel.internal.encode import destructors
 from nbos_kernel.internal.gpu.gate import GATE
-from nbos_kernel.internal.graph import destructors
+from nbos_kernel.internal.session.session import Session
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.project.directory import Project
 from nbos_kernel.saves.points import Cell

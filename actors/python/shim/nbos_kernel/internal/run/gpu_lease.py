@@ -21,12 +21,12 @@ from nbos_kernel.gpu.cuda import CUDA, shown
 from nbos_kernel.gpu.driver import DRIVER, ON_GPUS
 from nbos_kernel.gpu.offload import Failed, Offload
 from nbos_kernel.gpu.residents import Residents
-from nbos_kernel.graph.background import Background
-from nbos_kernel.graph.work import Work
 from nbos_kernel.internal.gpu.gate import GATE, is_own_look
 from nbos_kernel.internal.gpu.threads import Threads, starts_cuda
-from nbos_kernel.internal.graph import commands
 from nbos_kernel.internal.kinds.twins import TWINS
+from nbos_kernel.internal.reach import commands
+from nbos_kernel.internal.session.background import Background
+from nbos_kernel.internal.session.work import Work
 from nbos_kernel.internal.settings.imports import after_import
 from nbos_kernel.run.cuda_watch import CudaWatch
 from nbos_kernel.run.shield import Shield

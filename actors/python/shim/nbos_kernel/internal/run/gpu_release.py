@@ -9,10 +9,10 @@ from typing import Any
 
 from nbos_kernel.gpu import aside
 from nbos_kernel.gpu.driver import DRIVER
-from nbos_kernel.graph.background import SUBSHELLS
-from nbos_kernel.graph.capture import Capture
-from nbos_kernel.graph.scrub import Scrub
+from nbos_kernel.internal.detect.capture import Capture
+from nbos_kernel.internal.detect.scrub import Scrub
 from nbos_kernel.internal.run.gpu_lease import GpuLease
+from nbos_kernel.internal.session.background import SUBSHELLS
 from nbos_kernel.internal.wire import pages
 from nbos_kernel.wire.side import Side
 

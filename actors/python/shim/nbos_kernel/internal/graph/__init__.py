@@ -1,1 +1,0 @@
-"""The newer modules of ``graph/``."""
