@@ -64,6 +64,20 @@ def cached(root):
     vars(made).update({"root": root, "_key": key, "_mode": "r", **vars(made)})
     return made
 
+class Forgets(Mortal):
+    def __init__(self): self._formats, self._numbers, self._handlers = {}, {}, {}
+    def __reduce__(self): return forgetting, ()
+    def show(self, form):
+        if form not in self._formats: self._formats[form] = lambda value: format(value, form)
+        return self._formats[form](1.5)
+    def number(self, word):
+        if word not in self._numbers: self._numbers[word] = len(self._numbers)
+        return self._numbers[word]
+    def listen(self, name, handler): self._handlers[name] = handler
+
+def forgetting():
+    return Forgets()
+
 class Waits:
     def __reduce__(self): return wait, ()
 
@@ -330,3 +344,11 @@ def test_the_key_of_an_object_in_its_class_s_cache_may_differ_and_no_other_text(
         session.run("usual, changed = shady.cached('a'), shady.cached('b'); changed._mode = 'w'")
         session.move()
         assert session.pinned() == ["changed"] and session.run("usual is shady.cached('a')") == "True"
+
+
+def test_only_a_table_of_functions_that_are_made_on_demand_may_be_empty_in_a_copy(tmp_path):
+    with checked(tmp_path) as session:
+        session.run("shown, counted, heard = (shady.Forgets() for _ in 'abc')")
+        session.run("shown.show('.1f'); counted.number('a'); heard.listen('a', shady.wait)")
+        session.manifest.barrier(session.here)
+        assert session.pinned() == ["counted", "heard"]

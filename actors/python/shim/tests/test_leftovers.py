@@ -29,6 +29,10 @@ CASES = {
     ),
     "socket": ("import socket\nwith socket.socket(type=socket.SOCK_DGRAM) as it: it.bind(('127.0.0.1', 0))", "it, error(it.getsockname)"),
     "map": ("import mmap\nwith mmap.mmap(-1, 9) as it: it[0] = 1", "it.closed, error(it.read)"),
+    "chunks": (
+        "import pandas as pd; open('a.csv', 'w').write('a' + '\\n1' * 9); it = pd.read_csv('a.csv', chunksize=4); all = pd.concat(it)",
+        "len(all), list(it), error(it.get_chunk), it.close()",
+    ),
     "cursors": (
         "db = sqlite3.connect(''); db.execute('create table t(a)'); it = db.execute('insert into t values (5), (6)')\n"
         "rows = db.execute('select a from t'); db.close()",

@@ -180,7 +180,7 @@ def test_lightgbm_goes_on_training_at_home() -> None:
             "train = lgb.Dataset(x, x[:, 0]); bst = lgb.train(p, train, 2, keep_training_booster=True); done = lgb.train(p, train, 2)",
             "model = lgb.LGBMRegressor(n_estimators=2, verbose=-1).fit(x, x[:, 0]); matrix = xgb.DMatrix(x, x[:, 0])",
         )
-        assert session.pinned() == ["bst", "matrix", "train"] and len(session.notices) == 3
+        assert session.pinned() == ["bst"] and len(session.notices) == 1
         stays_the_same(session, "done.predict(x[:2]), model.predict(x[:2])")
         assert "bst" in session.touches("bst.update()") and session.attempt("bst.update()").ename == "PinnedError"
         session.move()

@@ -52,7 +52,10 @@ def is_made_late(obj: Any) -> bool:
         return True
     if not MADE_LATE or not issubclass(type(obj), (type, FunctionType)):
         return False
-    return (str(getattr(obj, "__module__", None)), obj.__qualname__.partition(".")[0]) in MADE_LATE
+    module = str(getattr(obj, "__module__", None))
+    return (module, obj.__qualname__.partition(".")[0]) in MADE_LATE or (
+        issubclass(type(obj), type) and (module, obj.__qualname__) in MADE_LATE
+    )
 
 
 def should_pickle_by_reference(obj: Any, name: str | None = None) -> bool:

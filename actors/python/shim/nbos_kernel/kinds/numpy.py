@@ -25,6 +25,7 @@ from nbos_kernel.internal.project.identity import DESCRIPTORS
 from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.kinds import instances, numpy_small  # noqa: F401 - the second enters its describer
 from nbos_kernel.kinds import numpy_memory as arrays
+from nbos_kernel.kinds.mapped_files import has_own_content
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import is_notebook_class
 from nbos_kernel.objects.digests import Memory, Shown, attributes, hash_of
@@ -420,7 +421,7 @@ def _borrowed(pickler: StatePickler, array: Any, lender: Any) -> Any:
     from memory of its own."""
     if isinstance(array, numpy.memmap):
         return _mapped(pickler, array, lender)
-    if module_name(type(lender)) == "mmap":
+    if module_name(type(lender)) == "mmap" and not has_own_content(lender):
         return pickler.pin(array, "it lies in mapped memory")
     if module_name(type(lender)) == "_nrt_python":
         is_alone = lender.refcount == 1 and memoryview(lender).nbytes >= array.nbytes

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import gc
+import io
 import operator
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
@@ -12,6 +13,7 @@ import numpy
 import pandas
 
 from nbos_kernel.internal.kinds import additions
+from nbos_kernel.internal.kinds.attributes import Attributes
 from nbos_kernel.internal.objects.layouts import SignedByIdentity, is_only_attributes
 from nbos_kernel.internal.objects.values import COLUMNS, by_classes
 from nbos_kernel.kinds import instances
@@ -354,6 +356,18 @@ class SeriesManager(Kind):
     def reduce(self, pickler: StatePickler, manager: Any) -> Any:
         """What pandas says of it leaves out with whom it shares its memory."""
         return make_manager, (type(manager), manager.blocks[0], manager.axes[0])
+
+
+class Parser(Attributes):
+    """The parser behind ``read_csv(…, chunksize=…)``. Once it has reached the end, pandas only ever closes its compiled part."""
+
+    types, exact = ("pandas.io.parsers.c_parser_wrapper.CParserWrapper",), True
+
+    def stays(self, parser: Any) -> str | None:
+        return None if vars(parser).get("_exhausted") else "its file is not yet read to the end"
+
+    def attributes(self, parser: Any) -> dict[str, Any]:
+        return {**vars(parser), "_reader": Call(io.StringIO)}
 
 
 class Flags(Kind):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import concurrent.futures
-import mmap
 import operator
 import selectors
 import socket
@@ -50,17 +49,7 @@ class Socket(Apart, Named):
         return None if type(x) is socket.socket and x.fileno() < 0 else WORKS_HERE
 
     def reduce(self, pickler: StatePickler, x: Any) -> Any:
-        return _closed(type(x), x.family, x.type, x.proto)
-
-
-class MappedFile(Named):
-    types = (mmap.mmap,)
-
-    def stays(self, x: Any) -> str | None:
-        return None if type(x) is mmap.mmap and x.closed else WORKS_HERE
-
-    def reduce(self, pickler: StatePickler, x: Any) -> Any:
-        return _closed(type(x), -1, 1)
+        return closed_copy(type(x), x.family, x.type, x.proto)
 
 
 class Frame(Live):
@@ -71,7 +60,7 @@ class Frame(Live):
         return ()
 
 
-def _closed(cls: Any, *arguments: Any) -> Any:
+def closed_copy(cls: Any, *arguments: Any) -> Any:
     """The reduce value for ``(made, made.close())[0]``. It names no function of nbos, so nodes of every release load it."""
     made = Call(cls, *arguments)
     return operator.getitem, ((made, Call(cls.close, made)), 0)

@@ -10,6 +10,7 @@ import sys
 import weakref
 from collections.abc import Iterator
 from contextlib import suppress
+from copy import copy as shallow_copy
 from types import FunctionType, MemberDescriptorType
 from typing import Any
 
@@ -19,6 +20,7 @@ from nbos_kernel.internal.audit.trust import package_of
 from nbos_kernel.internal.kinds import handles
 from nbos_kernel.internal.kinds.parts import ADDRESSES
 from nbos_kernel.internal.objects import by_class
+from nbos_kernel.internal.settings import writers
 from nbos_kernel.objects import libraries
 from nbos_kernel.objects.classify import ATOMS, defines
 from nbos_kernel.objects.kind import full_name
@@ -108,6 +110,7 @@ class Comparison:
         if text != node.text and not (is_cache and isinstance(copy, dict)):
             is_excused = (is_cache and not _UNFILLED.isdisjoint((text, node.text))) or (_is_address(text) and _is_address(node.text))
             is_excused = is_excused or (cls is str and above is not None and _is_cached_under(above[2], copy, path))
+            is_excused = is_excused or (text == "dict 0" and above is not None and self._keeps_functions(node, above[2], path))
             # The library's single object has its tables in each process, and the census copies what the notebook has put there.
             if cls is dict and above is not None and above[1] not in self._names and path.rpartition(".")[2].startswith("_"):
                 is_excused = is_excused or (_is_unique(above[2]) and above[2].__reduce_ex__(5)[1:] == ((),))
@@ -116,7 +119,7 @@ class Comparison:
             return f"{path} is here the same object as {name}, and there it is not"
         below, has_caches = dict(children), _is_value(cls) or (package_of(cls) in libraries.KNOWN and package_of(cls) != "__main__")
         for step in {**node.below, **below}:
-            if step.startswith("<state ") and self._steady.setdefault(cls, None) is False:
+            if step.startswith(("<state ", "<repr>")) and self._steady.setdefault(cls, None) is False:
                 continue
             may_differ = is_cache or (has_caches and step.startswith("._") and not _is_argument(cls, step[1:], node.below.get(step)))
             if node.below.get(step) == _UNSET:
@@ -126,6 +129,15 @@ class Comparison:
             elif not (may_differ or (step[0] == "." and _may_be_in_one(cls, step, node, below))):
                 return f"{path}{step[:_SHOWN]} is {'only' if step in below else 'missing'} there"
         return None
+
+    def _keeps_functions(self, table: Node, owner: Any, path: str) -> bool:
+        """Whether a private table has only functions, which its library looks up and makes on demand. The copy will make its own."""
+        values = [self._nodes[it] if isinstance(it, int) and it < len(self._nodes) else None for it in table.below.values()]
+        name, package = path.rpartition(".")[2], libraries.library_of(owner)
+        if not name.startswith("_") or not all(it is not None and it.cls == "builtins.function" for it in values):
+            return False
+        found = writers.of(tuple(it for it in list(sys.modules) if it.partition(".")[0] == package), name, is_table=True)
+        return bool(found.fillers) and not found.setters
 
     def _lost_alias(self, pair: Pair) -> str | None:
         """The variable or path that leads to the original, and not to this copy."""
@@ -150,10 +162,17 @@ class Comparison:
 def _is_steady(copy: Any) -> bool:
     """Whether the hooks of a compiled class say the same of equal objects. Some write addresses, or a table in any order."""
     with suppress(Exception):
-        both = copy, pickle.loads(pickle.dumps(copy))
+        both = copy, _copied(copy)
         one, other = (Describer({"": it}, {}, is_outline=False).describe([""], lambda: None) for it in both)
         return one == other
     return True
+
+
+def _copied(it: Any) -> Any:
+    try:
+        return pickle.loads(pickle.dumps(it))
+    except (pickle.PicklingError, AttributeError):
+        return shallow_copy(it)  # it has closures, which only the shim's pickler can write
 
 
 def _is_unique(copy: Any) -> bool:

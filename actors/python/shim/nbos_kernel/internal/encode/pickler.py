@@ -41,6 +41,7 @@ from nbos_kernel.kinds import (  # noqa: F401 - the same
     functions,
     instances,
     lazy_imports,
+    mapped_files,
     memory,
     pickle_hooks,
     references,
@@ -397,9 +398,11 @@ class StatePickler(cloudpickle_package.Pickler):
         return self.pin(cls, "its module does not show it under its name")
 
     def _elsewhere(self, cls: type) -> Any:
-        """A class that its module shows under another name than its own."""
+        """A class that its module shows under another name than its own, or whose module is only an attribute of another."""
         home = sys.modules.get(module_name(cls))
-        if home is None or getattr(home, cls.__name__, None) is cls or cloudpickle.should_pickle_by_reference(cls):
+        if home is None:
+            return (found := exports.below_parent(cls, module_name(cls))) and (rebuild.singleton, found)
+        if getattr(home, cls.__name__, None) is cls or cloudpickle.should_pickle_by_reference(cls):
             return None
         name = next((name for name, value in list(vars(home).items()) if value is cls), None)
         found = (module_name(cls), name) if name is not None else exports.find(cls, module_name(cls))

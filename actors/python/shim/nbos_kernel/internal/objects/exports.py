@@ -34,6 +34,20 @@ def find(obj: Any, module: Any) -> tuple[str, str] | None:
     return None
 
 
+def below_parent(cls: type, module: Any) -> tuple[str, str] | None:
+    """The module and the path of a class of a submodule that no import finds. Compiled libraries often make theirs in this way."""
+    parent = module if _package(module) else ""
+    while parent and parent not in sys.modules:
+        parent = parent.rpartition(".")[0]
+    if not parent:
+        return None
+    path = f"{module[len(parent) + 1 :]}.{cls.__qualname__}"
+    found: Any = sys.modules[parent]
+    for name in path.split("."):
+        found = getattr(found, "__dict__", {}).get(name)
+    return (parent, path) if found is cls else None
+
+
 def has_name(obj: Any) -> bool:
     """Whether it may be a function that a decorator has wrapped. Most objects that can be called, such as layers, have no name."""
     try:
