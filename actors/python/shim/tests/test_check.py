@@ -352,3 +352,20 @@ def test_only_a_table_of_functions_that_are_made_on_demand_may_be_empty_in_a_cop
         session.run("shown.show('.1f'); counted.number('a'); heard.listen('a', shady.wait)")
         session.manifest.barrier(session.here)
         assert session.pinned() == ["counted", "heard"]
+
+
+REGISTRIES = """
+class Amount:
+    def __init__(self, value): self.value = value
+    def __reduce__(self): return load, (self.value,)
+    def plus(self, other): return self.value + other.value if self.registry is other.registry else "different registries"
+class Registry:
+    def __init__(self): self.Amount = type("Amount", (Amount,), {"registry": self, "__module__": __name__})
+USUAL = Registry()
+def load(value): return USUAL.Amount(value)
+"""
+
+
+def test_a_copy_keeps_its_class_among_those_that_a_library_makes_under_one_name(tmp_path):
+    made = "units = lib.Registry(); amount = units.Amount(1)"
+    check_beside_plain([with_library(tmp_path, REGISTRIES), made, MOVE, "amount.plus(units.Amount(2)), amount.registry is units"])

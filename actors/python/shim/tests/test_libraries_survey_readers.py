@@ -47,3 +47,8 @@ all = [G.GetMorganGenerator(3, includeChirality=True, includeRedundantEnvironmen
 """
     asked = "[list(it.GetFingerprint(Chem.MolFromSmiles('BrC(C)Cc1ccc(cc1)[C@@H](C)C(=O)O')).GetOnBits()) for it in all]"
     check_beside_plain([made, MOVE, asked, "all[0].GetOptions().fpSize = 64", CRASH, asked])
+
+
+def test_a_session_from_sqlalchemys_factory_is_known_to_its_library():
+    made = "import sqlalchemy as sa; from sqlalchemy import orm; it = orm.sessionmaker(sa.create_engine('sqlite:///a.db'))()"
+    check_beside_plain([made, CRASH, "it in orm.session._sessions.values()"])

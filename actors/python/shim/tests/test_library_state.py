@@ -374,3 +374,21 @@ def test_an_option_that_is_set_by_a_computed_name_moves_although_its_library_set
     names = f"import tempfile; wanted = [(lib, 'LEVEL', 3), (lib, '_depth', 4), (tempfile, 'tempdir', {str(tmp_path)!r})]"
     look = "lib.LEVEL, lib._depth, tempfile.gettempdir()"
     check_beside_plain([with_library(tmp_path, source), names, "lib, tempfile\nfor it in wanted: setattr(*it)", CRASH, look])
+
+
+SESSIONS = """
+import itertools, weakref
+_living, _ids = weakref.WeakValueDictionary(), itertools.count(1)
+class Session:
+    def __init__(self):
+        self.key = next(_ids)
+        _living[self.key] = self
+    def is_known(self): return _living.get(self.key) is self
+def maker(): return type("Session", (Session,), {})
+"""
+
+
+@pytest.mark.parametrize("cls", ["Own = lib.maker()", "class Own(lib.Session): pass"])
+def test_an_object_of_a_derived_class_keeps_its_entry_in_a_weak_table(tmp_path, cls):
+    asked = "[it.is_known() for it in all], Own().key"
+    check_beside_plain([with_library(tmp_path, SESSIONS), cls, "all = [Own(), Own()]", MOVE, asked, CRASH, asked])

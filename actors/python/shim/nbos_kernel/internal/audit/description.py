@@ -110,7 +110,7 @@ class Describer(Digest):
             return f"unreadable {full_name(cls)} {type(error).__name__}", []
         if cls not in self._identities:
             # A library may make a class for each of its registries, all with one name.
-            self._identities[cls] = f" (class {classes.identity(cls)[:8]})" if library_of(cls) and is_notebook_class(cls) else ""
+            self._identities[cls] = f" (class {classes.identity(cls)[-8:]})" if library_of(cls) and is_notebook_class(cls) else ""
         text += "" if text.startswith("named ") else self._identities[cls]
         return text, [(step, it) for step, it in below[: 2 * _ITEMS] if not _CACHE.fullmatch(step) and not _is_named_key(step, it)]
 

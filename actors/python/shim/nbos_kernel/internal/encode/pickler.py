@@ -141,7 +141,7 @@ class StatePickler(cloudpickle_package.Pickler):
             except Exception:  # noqa: BLE001 - the long way makes a pin of it
                 del self._usual[cls]
         if cls in self._plain:
-            return self._plain[cls](self, obj)
+            return self._entered(obj, self._plain[cls](self, obj))
         shape = self._shapes.get(cls)
         if shape is not None:
             return self._instance(obj, shape)
@@ -191,7 +191,7 @@ class StatePickler(cloudpickle_package.Pickler):
             if is_first and self._reducers.get(cls) == (None, True) and protocol.are_all_alike(cls):
                 self._usual[cls] = additions.can_be_lost(cls)
                 self._named.update(self._singletons.of_class(cls), self._singletons.of_any_class())
-            return interned.with_entry(obj, reduced, self.of_libraries) if weakref.getweakrefcount(obj) else reduced
+            return self._entered(obj, reduced)
         if pickle_hooks.of(cls) is not None and pickle_hooks.applies(obj):
             return self.whole(obj)
         if suspended.is_run_by_generator(cls):
@@ -204,7 +204,7 @@ class StatePickler(cloudpickle_package.Pickler):
             return self._instance(obj, shape)
         # None of the above can hold for another instance.
         self._plain[cls] = StatePickler.derived if additions.is_derived(cls) else StatePickler.ordinary
-        return self._plain[cls](self, obj)
+        return self._entered(obj, self._plain[cls](self, obj))
 
     def derived(self, obj: Any) -> Any:
         """As `ordinary`, for a class that has inherited the hooks of a library."""
@@ -229,7 +229,10 @@ class StatePickler(cloudpickle_package.Pickler):
         reduced = instances.reduce(obj, shape, shared=instances.shares_attributes(obj))
         if self.heap is not None and (items := self.heap.elements(obj)) is not None:
             return queues.with_items(reduced, items)
-        return self.ordinary(obj) if reduced is NotImplemented else reduced
+        return self._entered(obj, self.ordinary(obj) if reduced is NotImplemented else reduced)
+
+    def _entered(self, obj: Any, reduced: Any) -> Any:
+        return interned.with_entry(obj, reduced, self.of_libraries) if weakref.getweakrefcount(obj) else reduced
 
     def pin(self, obj: Any, why: str) -> Any:
         """Replace an object by a placeholder."""

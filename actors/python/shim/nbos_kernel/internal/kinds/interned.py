@@ -28,9 +28,11 @@ _LARGEST = 10**9
 def with_entry(obj: Any, reduced: Any, made: dict[Any, Any]) -> Any:
     """Extends the reduce value of an object that has weak references. `made` keeps the tables for one capture."""
     keys = [it.key for it in weakref.getweakrefs(obj) if type(it) is weakref.KeyedRef and _is_name(it.key)]
-    if not keys or type(reduced) is not tuple or reduced[0] is rebuild.pinned or not library_of(obj) or rebuild.Context.has_older_nodes:
+    if not keys or type(reduced) is not tuple or reduced[0] is rebuild.pinned or rebuild.Context.has_older_nodes:
         return reduced
-    home = module_name(type(obj))
+    # The object's own class may be the notebook's, or one that a factory has derived.
+    if (home := next(map(module_name, filter(library_of, type(obj).__mro__)), None)) is None:
+        return reduced
     tables = {id(table): (path, table) for path, table in _tables(home, made)}
     if sum(table.get(key) is obj for _, table in tables.values() for key in keys) < len(keys):
         tables = {id(it()): (path, it()) for path, it in _of_package(home.partition(".")[0], len(sys.modules)) if it() is not None} | tables
