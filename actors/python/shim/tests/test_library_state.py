@@ -392,3 +392,33 @@ def maker(): return type("Session", (Session,), {})
 def test_an_object_of_a_derived_class_keeps_its_entry_in_a_weak_table(tmp_path, cls):
     asked = "[it.is_known() for it in all], Own().key"
     check_beside_plain([with_library(tmp_path, SESSIONS), cls, "all = [Own(), Own()]", MOVE, asked, CRASH, asked])
+
+
+GENERICS = """
+import weakref
+_made = weakref.WeakValueDictionary()
+class Model:
+    def __class_getitem__(cls, item):
+        if (found := _made.get((cls, item))) is None:
+            found = _made[cls, item] = type(cls.__name__, (cls,), {"item": item, "__module__": cls.__module__})
+        return found
+"""
+
+
+def test_a_library_finds_the_class_that_it_has_made_for_a_generic_one(tmp_path):
+    made = "class Box(lib.Model): pass\nclass Item: pass\nall = [Box[it]() for it in (int, list[Item], int | None)]"
+    asked = "[type(one) is Box[it] for one, it in zip(all, (int, list[Item], int | None))]"
+    check_beside_plain([with_library(tmp_path, GENERICS), made, MOVE, asked, CRASH, asked])
+
+
+def test_classes_stay_apart_whose_metaclass_compares_their_content(tmp_path):
+    source = """
+class ByContent(type):
+    options = ()
+    def __hash__(cls): return hash((cls.__name__, cls.options))
+    def __eq__(cls, other): return isinstance(other, ByContent) and (cls.__name__, cls.options) == (other.__name__, other.options)
+def function(*options): return ByContent("f", (), {"options": options, "__module__": None})
+"""
+    made = "f, g = lib.function(), lib.function('real'); both = [f(), g()]"
+    asked = "both.append(g()); [type(it).options for it in both], type(both[1]) is g, f == g"
+    check_beside_plain([with_library(tmp_path, source), made, MOVE, asked, MOVE, asked, CRASH, asked])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import sys
+import weakref
 from types import FunctionType, ModuleType
 from typing import Any
 
@@ -21,8 +22,33 @@ LIBRARY = Library(
 )
 LIBRARY.require()
 
+
+class _Ids:
+    """The ids of classes. cloudpickle's own table compares its keys, and the metaclass of sympy's functions compares their content.
+    Two of them are then equal while they are still empty, and have another hash once they are filled."""
+
+    def __init__(self) -> None:
+        self._entries: dict[int, tuple[weakref.ref[Any], str]] = {}
+
+    def get(self, cls: Any, default: Any = None) -> Any:
+        return self[cls] if cls in self else default
+
+    def __contains__(self, cls: Any) -> bool:
+        return (entry := self._entries.get(id(cls))) is not None and entry[0]() is cls
+
+    def __getitem__(self, cls: Any) -> str:
+        return self._entries[id(cls)][1]
+
+    def __setitem__(self, cls: Any, tracker_id: str) -> None:
+        self._entries[id(cls)] = weakref.ref(cls, functools.partial(self._entries.pop, id(cls))), tracker_id
+
+
+DYNAMIC_CLASS_TRACKER_BY_CLASS = _Ids()
+for _cls, _id in list(cloudpickle._DYNAMIC_CLASS_TRACKER_BY_CLASS.items()):
+    DYNAMIC_CLASS_TRACKER_BY_CLASS[_cls] = _id
+cloudpickle._DYNAMIC_CLASS_TRACKER_BY_CLASS = DYNAMIC_CLASS_TRACKER_BY_CLASS
+
 BUILTIN_TYPE_NAMES = cloudpickle._BUILTIN_TYPE_NAMES
-DYNAMIC_CLASS_TRACKER_BY_CLASS = cloudpickle._DYNAMIC_CLASS_TRACKER_BY_CLASS
 DYNAMIC_CLASS_TRACKER_BY_ID = cloudpickle._DYNAMIC_CLASS_TRACKER_BY_ID
 PICKLE_BY_VALUE_MODULES = cloudpickle._PICKLE_BY_VALUE_MODULES
 builtin_type = cloudpickle._builtin_type

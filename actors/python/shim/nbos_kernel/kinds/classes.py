@@ -20,6 +20,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.compat import c_types, cloudpickle, stdlib
+from nbos_kernel.internal.kinds import interned
 from nbos_kernel.internal.kinds.class_data import METHODS
 from nbos_kernel.internal.objects import class_writes, folding, siblings
 from nbos_kernel.internal.objects.by_class import module_name
@@ -118,7 +119,8 @@ def state(cls: Any) -> list[tuple[Any, ...]]:
         rest["__slots__"] = slots
     if own_dict_member(cls) is not None and not rebuild.Context.has_older_nodes:
         methods["__dict__"] = own_dict_member(cls)
-    return [(tracker_id, methods, None), (tracker_id, rest, (cls.__bases__, _in_order(cls, attributes), _labels(cls)))]
+    whole = cls.__bases__, _in_order(cls, attributes), _labels(cls), *interned.entries_of_class(cls)
+    return [(tracker_id, methods, None), (tracker_id, rest, whole)]
 
 
 def _labels(cls: Any) -> tuple[str, str]:
@@ -179,7 +181,8 @@ def fill(cls: Any, attributes: dict[str, Any], whole: tuple[Any, ...] | None) ->
         _set(cls, "__dict__", attributes.pop("__dict__"))
         covers_attributes.cache_clear()
     if whole is not None:
-        bases, names, labels = whole
+        bases, names, labels, *entries = whole
+        interned.put(cls, entries)
         if _labels(cls) != labels:
             type.__dict__["__name__"].__set__(cls, labels[0])
             type.__dict__["__qualname__"].__set__(cls, labels[1])

@@ -6,6 +6,7 @@ import dis
 import os
 import pickle
 import random
+import re
 import sys
 import weakref
 from collections.abc import Iterator
@@ -108,7 +109,9 @@ class Comparison:
         if cls is int and path.endswith("pid") and copy == os.getpid():
             return None
         if text != node.text and not (is_cache and isinstance(copy, dict)):
-            is_excused = (is_cache and not _UNFILLED.isdisjoint((text, node.text))) or (_is_address(text) and _is_address(node.text))
+            is_excused = (is_cache and not _UNFILLED.isdisjoint((text, node.text))) or _without_addresses(text) == _without_addresses(
+                node.text
+            )
             is_excused = is_excused or (cls is str and above is not None and _is_cached_under(above[2], copy, path))
             is_excused = is_excused or (text == "dict 0" and above is not None and self._keeps_functions(node, above[2], path))
             # The library's single object has its tables in each process, and the census copies what the notebook has put there.
@@ -246,8 +249,9 @@ def _may_be_in_one(cls: type, step: str, original: Node, copy: dict[str, Any]) -
     return is_descriptor and type(found) not in (FunctionType, MemberDescriptorType)
 
 
-def _is_address(text: str) -> bool:
-    return text.isdecimal() and int(text) in ADDRESSES
+def _without_addresses(text: str) -> str:
+    """A library may also put the `id` of an object into a text, as the name of something that has none."""
+    return re.sub(r"(?<![\w.])\d{14,15}(?![\w.])", lambda it: "<address>" if int(it[0]) in ADDRESSES else it[0], text)
 
 
 def _shorten(path: str) -> str:

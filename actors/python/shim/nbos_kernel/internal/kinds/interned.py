@@ -41,6 +41,22 @@ def with_entry(obj: Any, reduced: Any, made: dict[Any, Any]) -> Any:
     return (make, arguments, (fill, state, entries), items, pairs, enter) if entries else reduced
 
 
+def entries_of_class(cls: type) -> list[tuple[holders.Path, Any]]:
+    """A library may keep the class that it has made for ``Box[int]`` under a tuple of the generic class and its arguments."""
+    keys = [it.key for it in weakref.getweakrefs(cls) if type(it) is weakref.KeyedRef and type(it.key) is tuple and _is_of_types(it.key)]
+    if not keys or rebuild.Context.has_older_nodes:
+        return []
+    packages = filter(None, dict.fromkeys(map(library_of, cls.__mro__)))
+    tables = [(path, it()) for package in packages for path, it in _of_package(package, len(sys.modules))]
+    return [(path, key) for path, table in tables for key in keys if table is not None and table.get(key) is cls]
+
+
+def _is_of_types(key: Any) -> bool:
+    if type(key) is tuple:
+        return all(map(_is_of_types, key))
+    return key is None or is_a(key, type) or module_name(type(key)) in ("typing", "types") or _is_name(key)
+
+
 def _is_name(key: Any) -> bool:
     if type(key) is int or is_a(key, getattr(sys.modules.get("numpy"), "integer", int)) and module_name(type(key)) == "numpy":
         return abs(int(key)) < _LARGEST
@@ -76,6 +92,10 @@ def _in_module(module: str) -> Iterator[tuple[holders.Path, Any]]:
 def enter(obj: Any, whole: tuple[Any, Any, list[tuple[holders.Path, Any]]]) -> None:
     fill, state, entries = whole
     set_whole(obj, (fill if state is not None else None, state, {}))
+    put(obj, entries)
+
+
+def put(obj: Any, entries: list[tuple[holders.Path, Any]]) -> None:
     for path, key in entries:
         with suppress(LookupError):  # another version of the library
             holders.find(path)[key] = obj

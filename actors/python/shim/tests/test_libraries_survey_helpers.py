@@ -52,3 +52,19 @@ all = [G.GetMorganGenerator(3, includeChirality=True, includeRedundantEnvironmen
 def test_a_session_from_sqlalchemys_factory_is_known_to_its_library():
     made = "import sqlalchemy as sa; from sqlalchemy import orm; it = orm.sessionmaker(sa.create_engine('sqlite:///a.db'))()"
     check_beside_plain([made, CRASH, "it in orm.session._sessions.values()"])
+
+
+def test_a_query_of_sqlalchemy_moves_although_its_parameters_are_named_by_their_addresses():
+    made = "import sqlalchemy as sa; a = sa.column('a'); query = sa.select(a).where(a > 1, a < 5)"
+    check_beside_plain([made, MOVE, "print(query.where(a != 3), query.compile().params)"])
+
+
+def test_functions_of_sympy_with_one_name_and_other_assumptions_stay_apart():
+    made = "import sympy as s; f, g, x = s.Function('f'), s.Function('f', real=True), s.Symbol('x'); both = f(x) + g(x)"
+    asked = "both - f(x) - g(x), (both - f(x)).is_real"
+    check_beside_plain([made, MOVE, asked, MOVE, asked, CRASH, asked])
+
+
+def test_a_generic_model_of_pydantic_keeps_its_class():
+    made = "import pydantic, typing\nT = typing.TypeVar('T')\nclass Box(pydantic.BaseModel, typing.Generic[T]): v: T\nit = Box[int](v=1)"
+    check_beside_plain([made, CRASH, "isinstance(it, Box[int])"])
