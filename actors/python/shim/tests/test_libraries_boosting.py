@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import ctypes
+
 import pytest
 from beside import CRASH, MOVE, check_beside_plain
 from moving import moving
 from test_libraries_state import needs
+
+from nbos_kernel.objects.kind import known
 
 pytestmark = pytest.mark.heavy
 
@@ -78,3 +82,13 @@ def test_a_cell_that_only_reads_a_data_set_does_not_write_it_out(made, tmp_path)
         written = tmp_path.stat().st_mtime_ns
         session.run("first = data.get_label()[0].item()", "first, data.get_label().size")
         assert at_first != written == tmp_path.stat().st_mtime_ns and not list(tmp_path.glob("nbos-*"))
+
+
+@pytest.mark.parametrize("made, name", [("xgb.DMatrix(X, y)", "handle"), ("lgb.Dataset(X, y, params=P).construct()", "_handle")])
+def test_new_content_at_the_address_of_the_old_one_is_a_change(made, name):
+    exec(f"{BEGIN}\ndata = {made}", space := {})
+    data = space["data"]
+    state = known(type(data)).state
+    assert (before := state(data, bytes)) == state(data, bytes)
+    vars(data)[name] = ctypes.c_void_p(vars(data)[name].value)
+    assert state(data, bytes)[0] != before[0]

@@ -42,7 +42,7 @@ class Dataset(Kind):
     def state(self, data: Any, digest: Callable[[Any], bytes]) -> Any:
         if type(data) is not lightgbm.Dataset or not vars(data).get(_HANDLE):
             return None
-        return vars(data)[_HANDLE].value, _information(data), _attributes(data)
+        return binary_files.serial_of(vars(data)[_HANDLE]), _information(data), _attributes(data)
 
     def digest(self, data: Any) -> Found:
         return f"Dataset {_information(data) if vars(data).get(_HANDLE) else ''}", [(".__dict__", _attributes(data))]

@@ -64,7 +64,7 @@ class Matrix(Recent):
         """The features of a matrix cannot change."""
         if type(matrix) is not xgboost.DMatrix or not _can_be_read(matrix):
             return None
-        return matrix.handle.value, _information(matrix), self.stays(matrix), _attributes(matrix)
+        return binary_files.serial_of(matrix.handle), _information(matrix), self.stays(matrix), _attributes(matrix)
 
     def digest(self, matrix: Any) -> Found:
         return f"DMatrix {_information(matrix) if _can_be_read(matrix) else ''}", [(".__dict__", _attributes(matrix))]

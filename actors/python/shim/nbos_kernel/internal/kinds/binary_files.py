@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import pickle
 import tempfile
@@ -15,6 +16,7 @@ from nbos_kernel.internal.kinds.hook_calls import SILENCE
 It = TypeVar("It")
 
 _FOLDER = os.environ.get("TMPDIR") or "/tmp"
+_SERIALS = itertools.count()
 
 
 def written_by(save: Callable[[str], object]) -> pickle.PickleBuffer:
@@ -27,6 +29,12 @@ def read_by(load: Callable[[str], It], content: Any) -> It:
     with _path() as path:
         path.write_bytes(content)
         return load(str(path))
+
+
+def serial_of(handle: Any) -> int:
+    """A number for a pointer of `ctypes`. Its address would not do, because a new object may get that of an old one."""
+    serial: int = vars(handle).setdefault("_nbos_serial", next(_SERIALS))
+    return serial
 
 
 @contextmanager
