@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from beside import CRASH, MOVE, check_beside_plain
+from moving import moving
 
 FITS = """
 import numpy as np; from astropy.io import fits; from astropy.table import Table
@@ -32,6 +33,13 @@ def test_a_dataset_that_xarray_has_opened_with_scipy_moves():
 def test_a_validator_moves_although_its_compiled_tables_have_no_order():
     made = "import jsonschema; it = jsonschema.Draft202012Validator({'type': 'integer'})"
     check_beside_plain([made, MOVE, "it.is_valid(1), it.is_valid('')"])
+
+
+def test_an_object_stays_if_each_copy_shows_the_same_other_order():
+    with moving(NBOS_CHECK="on") as session:
+        session.run("import pyarrow.csv; it = pyarrow.csv.ConvertOptions(column_types={'n_legs': 'int64', 'fast': 'bool'})")
+        session.manifest.barrier(session.here)
+        assert session.pinned() == ["it"]
 
 
 def test_a_class_of_a_compiled_submodule_moves():

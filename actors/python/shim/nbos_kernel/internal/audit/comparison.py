@@ -24,6 +24,7 @@ from nbos_kernel.internal.objects import by_class
 from nbos_kernel.internal.settings import writers
 from nbos_kernel.objects import libraries
 from nbos_kernel.objects.classify import ATOMS, defines
+from nbos_kernel.objects.digests import ADDRESS
 from nbos_kernel.objects.kind import full_name
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.objects.pins import Placeholder, pin_of
@@ -35,6 +36,8 @@ _UNSET = "'<unset>'"
 # A value that is computed at its first use looks like one of these before.
 _UNFILLED = frozenset({"None", _UNSET, "list 0", "dict 0", "set 0", "tuple 0"})
 _SHOWN = 80
+# So many copies of a table with two entries seldom have one order by chance.
+_COPIES = 10
 
 # The path, the original, the copy, whether they may be a cache, and the pair above.
 Pair = tuple[str, str | int, Any, bool, Any]
@@ -114,6 +117,7 @@ class Comparison:
             )
             is_excused = is_excused or (cls is str and above is not None and _is_cached_under(above[2], copy, path))
             is_excused = is_excused or (text == "dict 0" and above is not None and self._keeps_functions(node, above[2], path))
+            is_excused = is_excused or (path.endswith("<repr>") and above is not None and _has_random_order(above[2]))
             # The library's single object has its tables in each process, and the census copies what the notebook has put there.
             if cls is dict and above is not None and above[1] not in self._names and path.rpartition(".")[2].startswith("_"):
                 is_excused = is_excused or (_is_unique(above[2]) and above[2].__reduce_ex__(5)[1:] == ((),))
@@ -122,7 +126,7 @@ class Comparison:
             return f"{path} is here the same object as {name}, and there it is not"
         below, has_caches = dict(children), _is_value(cls) or (package_of(cls) in libraries.KNOWN and package_of(cls) != "__main__")
         for step in {**node.below, **below}:
-            if step.startswith(("<state ", "<repr>")) and self._steady.setdefault(cls, None) is False:
+            if step.startswith("<state ") and self._steady.setdefault(cls, None) is False:
                 continue
             may_differ = is_cache or (has_caches and step.startswith("._") and not _is_argument(cls, step[1:], node.below.get(step)))
             if node.below.get(step) == _UNSET:
@@ -169,6 +173,14 @@ def _is_steady(copy: Any) -> bool:
         one, other = (Describer({"": it}, {}, is_outline=False).describe([""], lambda: None) for it in both)
         return one == other
     return True
+
+
+def _has_random_order(copy: Any) -> bool:
+    """Whether copies of one object show its parts in different orders. Two plain kernels would then differ too."""
+    with suppress(Exception):
+        first, *others = (ADDRESS.sub("", repr(_copied(copy))) for _ in range(_COPIES))
+        return any(it != first for it in others)
+    return False
 
 
 def _copied(it: Any) -> Any:

@@ -150,7 +150,7 @@ class Describer(Digest):
         if kind.__repr__ is not object.__repr__ and module_name(kind).partition(".")[0] not in sys.stdlib_module_names:
             if sum(len(it) for _, state in below for it in contents(state, 3) if type(it) in (bytes, str)) < _SHOWN:
                 shown = ADDRESS.sub("", repr(obj))
-                # The letters are still compared if the class shows a table in any order.
+                # The letters are still compared if the class shows a table in a random order.
                 below += [("<repr>", shown), ("<letters of repr>", repr(sorted(collections.Counter(shown).items())))]
         return text, below
 
