@@ -318,9 +318,9 @@ class Patches(Setting):
         if name in self._stores or name in scope.texts or any(text.endswith("." + name) for text in scope.texts):
             return True
         # A file has so many names that some equal those of a library's notes about its process.
-        may_be_set = any(it in scope.names and it not in scope.far for it in (name, *_ANY_NAME))
-        if may_be_set and (value is MISSING or (_is_data(home, value) and not is_equal_constant(value, before))):
-            if not _is_own_note(home, name):
+        near = {it for it in (name, *_ANY_NAME) if it in scope.names and it not in scope.far}
+        if near and (value is MISSING or (_is_data(home, value) and not is_equal_constant(value, before))):
+            if not _is_own_note(home, name, is_named=name in near):
                 return True
         return self._of_notebook(value, 2)
 
@@ -455,10 +455,11 @@ def _is_data(home: str, value: Any) -> bool:
     return type(value) in PLAIN
 
 
-def _is_own_note(home: str, name: str) -> bool:
-    """Whether the module's own functions set this attribute, as they note that an engine runs. The note would be false in another
-    process. The census judges such a place. A known library has no census, so its public names remain patches."""
-    if not name.startswith("_") and home.partition(".")[0] in KNOWN:
+def _is_own_note(home: str, name: str, *, is_named: bool) -> bool:
+    """A module's own functions may note in an attribute that an engine runs, which would be false in another process. The census judges
+    such a place, unless the cell names it. A known library has no census, so only its private names count as notes."""
+    may_be_note = name.startswith("_") if home.partition(".")[0] in KNOWN else not is_named
+    if not may_be_note:
         return False
     found = writers.of((home,), name, is_table=False)
     return bool(found.fillers or found.setters)
