@@ -21,11 +21,13 @@ def test_a_private_mapping_moves_with_its_position_and_its_arrays():
     [
         "it = mmap.mmap(file.fileno(), 0)",
         "it = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)",
+        "it = mmap.mmap(file.fileno(), 100, access=mmap.ACCESS_COPY)",
+        "it = mmap.mmap(file.fileno(), 100, access=mmap.ACCESS_COPY, offset=4096)",
         "file.truncate(1 << 30); it = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY)",
         "it = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY); file.truncate(0)",
     ],
 )
-def test_a_mapping_stays_if_it_is_shared_or_large_or_has_lost_its_content(made):
+def test_a_mapping_stays_if_it_is_shared_or_partial_or_large_or_has_lost_its_content(made):
     with moving() as session:
         session.run(BEGIN, made)
         assert session.pinned() == ["it"]

@@ -41,11 +41,11 @@ class MappedFile(Kind):
 
 
 def has_own_content(x: Any) -> bool:
-    """Only its text tells how it was mapped. A read beyond the end of a file that was cut short would end the process."""
-    if type(x) is not mmap.mmap or Context.has_older_nodes or "access=ACCESS_COPY" not in (text := repr(x)) or len(x) > _LARGEST:
+    """Only its text tells how it was mapped. It must have the whole file, whose size a copy could not tell otherwise."""
+    if type(x) is not mmap.mmap or Context.has_older_nodes or "access=ACCESS_COPY" not in repr(x) or len(x) > _LARGEST:
         return False
     try:
-        return int(text.rpartition("offset=")[2].rstrip(">")) + len(x) <= x.size()
+        return repr(x).endswith("offset=0>") and len(x) == x.size()
     except (OSError, ValueError):
         return False  # it has no file
 
