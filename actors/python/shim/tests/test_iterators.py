@@ -53,7 +53,8 @@ CASES = {
         "[takewhile(lambda it: it != 3, range(8))]",
         "[filterfalse(None, [0, 1, '', 2, ()])]",
         "[starmap(pow, zip(range(5), repeat(2)))]",
-        *["[pairwise('abcde')]", "[batched(range(9), 2)]"] * (sys.version_info >= (3, 14)),
+        *["[pairwise('abcde')]"] * (sys.version_info >= (3, 11)),
+        *["[batched(range(9), 2)]"] * (sys.version_info >= (3, 12)),
     ],
 }
 
@@ -90,3 +91,11 @@ def test_a_groupby_remembers_a_group_that_was_read_in_part():
     begin = "import itertools; groups = itertools.groupby('aaabbbcccd'); key, first = next(groups); next(first)"
     second = "key, second = next(groups); key, next(second)"
     check_beside_plain([begin, MOVE, second, CRASH, "next(second), list(first), [(key, list(it)) for key, it in groups]"])
+
+
+@pytest.mark.parametrize("mode", ["w", "w:gz"])
+def test_a_member_of_an_archive_is_read_on(mode):
+    packed = f"import tarfile; print(*range(9999), sep='\\n', file=open('a', 'w'))\nwith tarfile.open('t', '{mode}') as tar: tar.add('a')"
+    opened = "tar = tarfile.open('t'); member, other = tar.extractfile('a'), tar.extractfile('a')"
+    step = "member.readline(), member.tell(), len(other.read(20000)), member.name"
+    check_beside_plain([packed, opened, step, MOVE, step, CRASH, step, "member.close()", MOVE, "member.closed, other.read()"])

@@ -63,6 +63,13 @@ OPTIONAL = (
         files="kinds/tensorboard.py",
     ),
     Library("traits", checked={"traits.ctrait": "CTrait._notifiers CTrait._set_property"}, files="kinds/traits.py"),
+    Library(
+        "catboost",
+        checked={"catboost.core": "_CatBoostBase _CatBoost._get_n_features_in _CatBoost._serialize_model _CatBoost._deserialize_model"},
+        unchecked="_get_leaf_values _get_metadata_wrapper _get_tree_count",
+        files="kinds/catboost.py",
+    ),
+    Library("biopython", checked={}, unchecked="_index _paths", files="kinds/Bio.py"),
     Library("comm", checked={}, unchecked="_closed _msg_callback", files="settings/comms.py"),
     Library("flax", checked={"flax.serialization": "_STATE_DICT_REGISTRY"}, files="settings/jax_options.py"),
     Library("transformers", checked={"transformers.trainer": "Trainer._save_checkpoint"}, files="callbacks/transformers.py"),

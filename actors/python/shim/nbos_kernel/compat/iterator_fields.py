@@ -1,4 +1,7 @@
-"""Python 3.14 pickles nothing of ``itertools``. Most of its iterators consist of objects and numbers, which are read from their memory."""
+"""Python 3.14 pickles nothing of ``itertools``, and earlier versions neither `pairwise` nor `batched`.
+
+Most of these iterators consist of objects and numbers, which are read from their memory.
+"""
 
 from __future__ import annotations
 
@@ -15,8 +18,8 @@ _NEW: dict[str, tuple[Any, ...]] = {
     **dict.fromkeys(("compress", "dropwhile", "filterfalse", "starmap", "takewhile"), ((), ())),
     **dict.fromkeys(("batched", "islice"), ((), 1)),
 }
-_IS_KNOWN = sys.implementation.name == "cpython" and (3, 14) <= sys.version_info < (3, 16)
-CLASSES = frozenset(getattr(itertools, name) for name in _NEW if _IS_KNOWN)
+_IS_KNOWN = sys.implementation.name == "cpython" and (3, 11) <= sys.version_info < (3, 16)
+CLASSES = frozenset(it for name, it in vars(itertools).items() if _IS_KNOWN and name in _NEW and "__reduce__" not in vars(it))
 
 # A field is an object with its `_sort`, a number, or None if it is as in a new iterator, such as the address of its module's state.
 Field = tuple[Any, str] | int | None

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import importlib
+import io
 import os
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
+from nbos_kernel.internal.kinds.attributes import Recent
 from nbos_kernel.internal.objects.by_class import module_name
 from nbos_kernel.internal.project import renames
 from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.kinds import paths
 from nbos_kernel.objects.classify import defines
-from nbos_kernel.objects.kind import Found, Kind
+from nbos_kernel.objects.kind import Found, Kind, stays
 from nbos_kernel.objects.pins import absent
+from nbos_kernel.objects.rebuild import set_state
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -44,6 +47,26 @@ class File(Kind):
     def digest(self, file: Any) -> Found:
         """What it draws from is its own, and opened under its full name elsewhere."""
         return f"{type(file).__qualname__} {getattr(file, 'name', None)} {file.closed} {None if file.closed else file.tell()}", []
+
+
+class Member(Recent):
+    """The result of `TarFile.extractfile` is a buffer over a range of its archive."""
+
+    types, exact = ("tarfile.ExFileObject",), True
+
+    def children(self, member: Any) -> Iterable[Any]:
+        return member.raw, *vars(member).values()
+
+    def stays(self, member: Any) -> str | None:
+        return "its archive cannot be copied" if stays(member.raw.fileobj) else None
+
+    def reduce(self, pickler: StatePickler, member: Any) -> Any:
+        return tar_member, (type(member), member.raw, None if member.closed else member.tell()), vars(member) or None, None, None, set_state
+
+    def digest(self, member: Any) -> Found:
+        """The position below the buffer is that of the bytes which were read ahead."""
+        below = [(f".raw.{name}", it) for name, it in vars(member.raw).items() if name not in ("position", "map_index")]
+        return f"member of an archive at {None if member.closed else member.tell()}", below
 
 
 def is_one(file: Any) -> bool:
@@ -92,4 +115,13 @@ def closed(module: str, cls: str, name: Any) -> Any:
     made.close()
     if name is not None:
         made.name = name
+    return made
+
+
+@stored("rebuild.tar_member")
+def tar_member(cls: Any, raw: Any, position: int | None) -> Any:
+    """A closed member has no `position`."""
+    made = io.BufferedReader.__new__(cls)
+    raw.position = position or 0
+    io.BufferedReader.__init__(made, raw)
     return made

@@ -71,7 +71,10 @@ class Compiled(Kind):
         return functools.update_wrapper, (Call(made[0], *made[1]), compiled.__wrapped__), *made[2:]
 
     def digest(self, compiled: Any) -> Found:
-        return type(compiled).__name__, [(f".{name}", getattr(compiled, name, None)) for name in ("__wrapped__", "signatures", "types")]
+        """Each process compiles a library's function by itself, when it is called there."""
+        function = getattr(compiled, "py_func", None)
+        names = ("__wrapped__", "signatures", "types") if function is None or is_made_here(function) else ("__wrapped__",)
+        return type(compiled).__name__, [(f".{name}", getattr(compiled, name, None)) for name in names]
 
 
 class Function(Kind):

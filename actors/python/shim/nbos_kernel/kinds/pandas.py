@@ -364,7 +364,8 @@ class Parser(Attributes):
     types, exact = ("pandas.io.parsers.c_parser_wrapper.CParserWrapper",), True
 
     def stays(self, parser: Any) -> str | None:
-        return None if vars(parser).get("_exhausted") else "its file is not yet read to the end"
+        """pandas 2 does not note the end."""
+        return None if vars(parser).get("_exhausted") else "its place in the file is in compiled code"
 
     def attributes(self, parser: Any) -> dict[str, Any]:
         return {**vars(parser), "_reader": Call(io.StringIO)}

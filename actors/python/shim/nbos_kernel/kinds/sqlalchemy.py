@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
+from nbos_kernel.internal.kinds import constructors
+from nbos_kernel.internal.kinds.attributes import Attributes
 from nbos_kernel.internal.objects.layouts import Described, likely_sort
+from nbos_kernel.kinds import instances
 from nbos_kernel.objects.digests import Named
 from nbos_kernel.objects.kind import Kind
 from nbos_kernel.stored import stored
@@ -27,6 +30,20 @@ class _Statements(Named):
 
     def reduce(self, pickler: Any, cache: Any) -> Any:
         return type(cache), (cache.capacity, cache.threshold), (None, {"size_alert": cache.size_alert})
+
+
+class Result(Attributes):
+    """A result keeps the functions that make its rows. They cannot be pickled, and the copy makes its own."""
+
+    types = ("sqlalchemy.engine.result.ResultInternal",)
+
+    def attributes(self, result: Any) -> dict[str, Any]:
+        own = instances.all_attributes(result)
+        left_out = {"_memoized_keys", *own.get("_memoized_keys", ())}
+        return {name: it for name, it in own.items() if name not in left_out}
+
+    def reduce(self, pickler: Any, result: Any) -> Any:
+        return instances.instance, (type(result), object), self.attributes(result), None, None, constructors.assign
 
 
 class Row(Described):

@@ -106,7 +106,7 @@ class Drawing(Kind):
         return _WHY if any(type(it) is Placeholder or stays(it) for it in sources) else None
 
     def reduce(self, pickler: StatePickler, iterator: Any) -> Any:
-        if type(iterator) in iterator_fields.CLASSES:
+        if type(iterator) in iterator_fields.CLASSES and (sys.version_info >= (3, 14) or not Context.has_older_nodes):
             return pickler.singleton(iterator) or (with_fields, (type(iterator), sys.version_info.minor, iterator_fields.read(iterator)))
         make, arguments, *rest = pickler.ordinary(iterator)
         # The others keep their arguments as they are.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from nbos_kernel.internal.settings import nvml, polars_steps
+from nbos_kernel.internal.settings import nvml, parquet_files, polars_steps
 from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.internal.settings.polars_categories import Categories
 from nbos_kernel.settings.debugging import DEBUGGING
@@ -20,5 +20,6 @@ from nbos_kernel.settings.sources import Python, Sources
 def providers(shell: Any) -> list[Setting]:
     """In the order in which they are written. Behind ``sys.path`` installed modules are loaded, and some read the environment."""
     polars_steps.listen()
+    parquet_files.listen()
     early = [Python(), *environment(), *paths(shell), OPENED, *formats(), Sources(), DEBUGGING, Categories()]
     return [*early, *generators(), *process(shell), nvml.setting()]
