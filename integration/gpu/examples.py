@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import importlib.util
 import json
+import os
 import sys
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 SHIM = Path(__file__).resolve().parents[2] / "actors" / "python" / "shim"
@@ -34,16 +36,19 @@ def difference(machine: Machine, path: str, *, moves: bool) -> str:
             notebook.end()
 
 
+def row(machine: Machine, path: str) -> str:
+    if path != SHORT and importlib.util.find_spec("peft") is None:
+        return f"| `{path}` | not run: it needs the large libraries | |"
+    return f"| `{path}` | {difference(machine, path, moves=False)} | {difference(machine, path, moves=True)} |"
+
+
 def main() -> None:
     print("\n## Notebooks\n\nThe largest difference between a loss and that of a plain kernel.\n")
     print("| notebook | undisturbed | with a hand-over after every cell |\n|---|---|---|")
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as folder, ThreadPoolExecutor(max(1, (os.cpu_count() or 1) // 3)) as pool:
         machine = Machine(Path(folder), 1, *sys.argv[1:2])
-        for path in (SHORT, *LARGE):
-            if path == SHORT or importlib.util.find_spec("peft") is not None:
-                print(f"| `{path}` | {difference(machine, path, moves=False)} | {difference(machine, path, moves=True)} |", flush=True)
-            else:
-                print(f"| `{path}` | not run: it needs the large libraries | |")
+        for line in pool.map(lambda path: row(machine, path), (SHORT, *LARGE)):
+            print(line, flush=True)
 
 
 if __name__ == "__main__":

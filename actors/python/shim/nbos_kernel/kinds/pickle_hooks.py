@@ -21,6 +21,7 @@ import itertools
 import re
 from collections import Counter
 from collections.abc import Iterator
+from types import FunctionType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from nbos_kernel.internal.kinds import constructors, hook_calls
@@ -46,6 +47,7 @@ is_derived = functools.lru_cache(maxsize=4096)(re.compile(r"cache|memo(?!ry)|has
 _HANDLE = re.compile(r"handle$|ptr|pointer", re.IGNORECASE)
 # Addresses lie above the first pages of memory; numbers of descriptors and counters lie below.
 _LOWEST_ADDRESS = 1 << 16
+_HIGHEST_PID = 1 << 22
 _POINTERS = (ctypes.c_void_p, ctypes.c_char_p, ctypes._Pointer)
 _CONTAINERS = frozenset({list, tuple, set, frozenset, dict})
 # An answer is read so many containers deep.
@@ -60,6 +62,8 @@ class Hooks(NamedTuple):
 
     pickles: bool
     frees: bool
+    # Its ``__del__`` passes these attributes to a call.
+    freed: frozenset[str] = frozenset()
 
 
 @by_class.cached
@@ -69,8 +73,13 @@ def of(cls: type) -> Hooks | None:
     *pickles, frees = (library_of(it) is not None for it in map(_author, definers, (*HOOKS, "__del__")))
     # The hook of a counter leaves out the attributes of its subclasses.
     pickles.append(issubclass(cls, Counter) and library_of(cls) is not None)
-    found = Hooks(any(pickles), frees or is_notebook_class(definers[-1]))
-    return found if any(found) else None
+    frees = frees or is_notebook_class(definers[-1])
+    return Hooks(any(pickles), frees, _passed_by(vars(definers[-1]).get("__del__"))) if frees or any(pickles) else None
+
+
+def _passed_by(destructor: Any) -> frozenset[str]:
+    steps = list(dis.get_instructions(destructor)) if type(destructor) is FunctionType else []
+    return frozenset(it.argval for it, then in zip(steps, steps[1:]) if it.opname == "LOAD_ATTR" and "CALL" in then.opname)
 
 
 def _author(cls: type, hook: str) -> Any:
@@ -171,7 +180,9 @@ def shared_with_class(obj: Any, *others: Any) -> Any:
 def _is_native(name: str, value: Any, hooks: Hooks) -> bool:
     """Whether the attribute is a pointer or, in an object with a ``__del__``, anything else that cannot leave this process."""
     if type(value) in ATOMS:
-        return hooks.frees and type(value) is int and value >= _LOWEST_ADDRESS and _HANDLE.search(name) is not None
+        if not hooks.frees or type(value) is not int:
+            return False
+        return (value >= _LOWEST_ADDRESS and _HANDLE.search(name) is not None) or (value > _HIGHEST_PID and name in hooks.freed)
     if type(value) not in _CONTAINERS:
         return is_pointer(value) or (hooks.frees and not hooks.pickles and _stays(value))
     items = () if len(value) > _FEW else value.values() if type(value) is dict else value

@@ -13,7 +13,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from nbos_kernel.internal.kinds.twins import TWINS
-from nbos_kernel.objects.digests import attributes
 from nbos_kernel.objects.kind import Found, Kind, Sharing
 from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.stored import stored
@@ -24,6 +23,8 @@ if TYPE_CHECKING:
 _WORKS_HERE = "it works only in the process that made it"
 # torch hands out so many streams of each priority in turn.
 _POOL = 32
+# An event has its note in this attribute. A weak table would not do: see `allows_weak_references`.
+_NOTE = "_nbos_note"
 
 
 class Stream(Kind):
@@ -43,13 +44,20 @@ class Stream(Kind):
 class Event(Kind):
     types, exact = ("torch.cuda.streams.Event",), True
 
+    def children(self, it: Any) -> Any:
+        return _added(it).values()
+
     def reduce(self, pickler: StatePickler, it: Any) -> Any:
         if Context.has_older_nodes or (note := EVENTS.note_of(it)) is None:
             return pickler.pin(it, _WORKS_HERE)
-        return event, (note.is_timed, note.is_blocking, note.seconds), vars(it) or None
+        return event, (note.is_timed, note.is_blocking, note.seconds), _added(it) or None
 
     def digest(self, it: Any) -> Found:
-        return "event", attributes(it)
+        return "event", [(f".{name}", value) for name, value in _added(it).items()]
+
+
+def _added(it: Any) -> dict[str, Any]:
+    return {name: value for name, value in vars(it).items() if name != _NOTE}
 
 
 @stored("torch_cuda.Facts")
@@ -88,7 +96,7 @@ class _Mark(NamedTuple):
     seconds: float
 
 
-@dataclass
+@dataclass(eq=False)
 class _Note:
     is_timed: bool
     is_blocking: bool
@@ -103,7 +111,8 @@ class Events:
     """CUDA tells only the time between two events of one process. A mark ties them to the host's clock, which any process can read."""
 
     def __init__(self) -> None:
-        self.notes: weakref.WeakKeyDictionary[Any, _Note] = weakref.WeakKeyDictionary()
+        # These are the notes of the living events that measure time.
+        self._timed: weakref.WeakSet[_Note] = weakref.WeakSet()
         self._marks: dict[int, _Mark] = {}
 
     def install(self, torch: Any) -> None:
@@ -114,13 +123,13 @@ class Events:
         def noted(cls: type, enable_timing: bool = False, blocking: bool = False, *shared: Any, **more: Any) -> Any:
             made = new(cls, enable_timing, blocking, *shared, **more)
             if cls is torch.cuda.Event and not any((*shared, *more.values())):  # no other process and no graph depends on it
-                self.notes[made] = _Note(bool(enable_timing), bool(blocking))
+                self.note(made, _Note(bool(enable_timing), bool(blocking)))
             return made
 
         @functools.wraps(elapsed_time)
         def between(start: Any, end_event: Any) -> Any:
             pair = start, end_event
-            if all(type(it) is cls and it in self.notes and it.query() for it in pair) and not all(it.cuda_event for it in pair):
+            if all(type(it) is cls and _NOTE in vars(it) and it.query() for it in pair) and not all(it.cuda_event for it in pair):
                 first, last = (getattr(self.note_of(it), "seconds", None) for it in pair)
                 if first is not None and last is not None:
                     return 1e3 * (last - first)
@@ -128,19 +137,23 @@ class Events:
 
         cls.__new__, cls.elapsed_time = staticmethod(noted), between
 
+    def note(self, it: Any, note: _Note) -> None:
+        vars(it)[_NOTE] = note
+        if note.is_timed:
+            self._timed.add(note)
+
     def mark(self) -> None:
         """Called under a lease."""
         cuda = sys.modules["torch"].cuda
-        events = filter(None, (it() for it in self.notes.keyrefs()))  # another thread may make one meanwhile
-        for position in {it.device.index for it in events if self.notes[it].is_timed and it.cuda_event}:
+        for position in range(cuda.device_count() if self._timed else 0):
             cuda.synchronize(position)
-            del self.notes[made := cuda.Event(enable_timing=True)]
+            del vars(made := cuda.Event(enable_timing=True))[_NOTE]
             made.record(cuda.current_stream(position))
             made.synchronize()
             self._marks[position] = _Mark(made, time.time())
 
     def note_of(self, it: Any) -> _Note | None:
-        note = self.notes.get(it)
+        note: _Note | None = vars(it).get(_NOTE)
         if note is None or not note.is_timed or not it.cuda_event:
             return note
         if TWINS.is_in_use:
@@ -181,7 +194,7 @@ def event(is_timed: bool, is_blocking: bool, seconds: float | None) -> Any:
     import torch
 
     made = torch.cuda.Event(is_timed, is_blocking)
-    EVENTS.notes[made] = _Note(is_timed, is_blocking, seconds)
+    EVENTS.note(made, _Note(is_timed, is_blocking, seconds))
     return made
 
 

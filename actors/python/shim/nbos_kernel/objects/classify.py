@@ -181,3 +181,8 @@ def nans() -> dict[str, float]:
     """Not-a-number is found in a list or a dictionary only as the very same object; libraries have one each."""
     numpy = sys.modules.get("numpy")
     return {"math.nan": math.nan} | ({"numpy.nan": numpy.nan} if hasattr(numpy, "nan") else {})  # type: ignore[union-attr]
+
+
+def allows_weak_references(cls: type) -> bool:
+    """Some versions of torch, such as 2.11, leave them dangling at the end of a stream or an event of CUDA."""
+    return bool(cls.__weakrefoffset__) and not any(module_name(it) == "torch" and it.__name__ in ("Event", "Stream") for it in cls.__mro__)

@@ -15,6 +15,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any, Literal
 
+from nbos_kernel.objects.classify import allows_weak_references
 from nbos_kernel.stored import stored
 
 # The replica has these names as `PinKind`. They are plain texts, so that an older version can load a pickled pin.
@@ -63,7 +64,7 @@ class _Loose:
     def __init__(self, obj: Any) -> None:
         self.cls = type(obj)
         # An object that allows no weak reference is known by its address and class, until the look after the cell pins it again.
-        self.reference = weakref.ref(obj) if self.cls.__weakrefoffset__ else None
+        self.reference = weakref.ref(obj) if allows_weak_references(self.cls) else None
 
 
 def _firm(held: Any) -> Any:

@@ -17,7 +17,7 @@ from nbos_kernel.internal.groups.groups import Groups
 from nbos_kernel.internal.objects import class_writes
 from nbos_kernel.kinds import instances, pickle_hooks
 from nbos_kernel.kinds.references import is_listener
-from nbos_kernel.objects.classify import is_notebook_class, speaks_at_its_end
+from nbos_kernel.objects.classify import allows_weak_references, is_notebook_class, speaks_at_its_end
 from nbos_kernel.objects.pins import BOOK
 
 
@@ -42,7 +42,7 @@ def _candidates(groups: Groups, members: Iterable[str]) -> list[Any]:
     facts = [it.facts for it in groups.of(members)]
     mortals = [mortal for it in facts for mortal in it.mortals]
     found = [it() for it in mortals if not isinstance(it, int)] + [it[0] for end in stdlib.finalizers() if (it := end.peek())]
-    if any(not cls.__weakrefoffset__ and _has_destructor(cls) for it in facts if it.speaks for cls in it.types):
+    if any(not allows_weak_references(cls) and _has_destructor(cls) for it in facts if it.speaks for cls in it.types):
         found += _living({it for it in mortals if isinstance(it, int)})
     return [it for it in found if id(it) in groups.owner]
 

@@ -22,7 +22,7 @@ from nbos_kernel.internal.objects import folding, scanner, siblings
 from nbos_kernel.internal.objects.heap import Found, Scan, is_base
 from nbos_kernel.internal.objects.layouts import Sort, described, likely_sort
 from nbos_kernel.internal.objects.loading import items_of_queue
-from nbos_kernel.objects.classify import ATOMS, SHARED_BYTES, is_notebook_class, nans, speaks_at_its_end
+from nbos_kernel.objects.classify import ATOMS, SHARED_BYTES, allows_weak_references, is_notebook_class, nans, speaks_at_its_end
 from nbos_kernel.objects.kind import Known, Sharing, known
 from nbos_kernel.objects.segments import TABLES, AsLoaded, Cutter
 from nbos_kernel.objects.singletons import Singletons
@@ -366,7 +366,7 @@ class Walker:
                     facts.speaks |= has_destructor[cls]
                     facts.has_sets |= issubclass(cls, (set, frozenset))
                 if has_destructor[cls]:
-                    facts.mortals.append(OwnRef(obj) if cls.__weakrefoffset__ else id(obj))
+                    facts.mortals.append(OwnRef(obj) if allows_weak_references(cls) else id(obj))
                 if kind.added_slots:
                     self._values(kind.in_added_slots(obj).values())
                 if kind.walk is not None:

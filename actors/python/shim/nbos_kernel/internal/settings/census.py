@@ -25,7 +25,7 @@ from nbos_kernel.compat import tables
 from nbos_kernel.compat.numpy import global_generator
 from nbos_kernel.internal.objects import markers, scanner
 from nbos_kernel.internal.settings import contents
-from nbos_kernel.objects.classify import ATOMS, is_a
+from nbos_kernel.objects.classify import ATOMS, allows_weak_references, is_a
 from nbos_kernel.objects.libraries import KNOWN, library_of
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.settings import collector, holders
@@ -213,7 +213,7 @@ class Census:
                     work += filter(holders.is_holder, itertools.islice(copy[None] if how == CONTENT else copy.values(), _MOST_LATE))
         if copies:
             end = functools.partial(self.results.pop, id(result))
-            self.results[id(result)] = weakref.ref(result, end) if type(result).__weakrefoffset__ else result, copies
+            self.results[id(result)] = weakref.ref(result, end) if allows_weak_references(type(result)) else result, copies
 
     def since_result(self, rows: list[Row]) -> list[Change]:
         """The changes in these new rows since a maker has returned their holders."""
