@@ -150,6 +150,12 @@ cudaError_t cudaGetDriverEntryPointByVersion(
     return cudaSuccess;
 }
 
+#if CUDART_VERSION < 13000
+cudaError_t cudaGetDriverEntryPoint(const char *name, void **function, unsigned long long flags, enum cudaDriverEntryPointQueryResult *status) {
+    return cudaGetDriverEntryPointByVersion(name, function, CUDART_VERSION, flags, status);
+}
+#endif
+
 cudaError_t cudaGetDeviceCount(int *count) {
     *count = 0;
     TRY(start());
@@ -394,7 +400,10 @@ cudaError_t cudaStreamIsCapturing(cudaStream_t stream, enum cudaStreamCaptureSta
 
 cudaError_t cudaStreamGetCaptureInfo(
     cudaStream_t stream, enum cudaStreamCaptureStatus *status, unsigned long long *id, cudaGraph_t *graph, const cudaGraphNode_t **nodes,
-    const cudaGraphEdgeData **edges, size_t *count) {
+#if CUDART_VERSION >= 13000
+    const cudaGraphEdgeData **edges,
+#endif
+    size_t *count) {
     return cudaStreamIsCapturing(stream, status);
 }
 

@@ -135,5 +135,5 @@ def _call_of(callback: Any) -> Call | None:
     if name in ("manual_seed", "manual_seed_all"):
         return name, None, values["seed"]
     if name == "set_rng_state":
-        return name, values["device"].index or 0, bytes(values["new_state"].tolist())
+        return name, values["device"].index or 0, bytes(values.get("new_state_copy", values.get("new_state")).tolist())
     return None
