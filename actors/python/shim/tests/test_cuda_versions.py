@@ -29,7 +29,13 @@ def test_a_training_goes_on_in_another_process(notebook: Notebook) -> None:
 
 
 def test_a_training_goes_on_after_its_gpu_was_needed(notebook: Notebook) -> None:
-    cells = ["import torch; torch.manual_seed(0);", MODEL, "epoch()", "kept = net(torch.ones(2, 4).cuda()).sum()", "kept.backward(); epoch()"]
+    cells = [
+        "import torch; torch.manual_seed(0);",
+        MODEL,
+        "epoch()",
+        "kept = net(torch.ones(2, 4).cuda()).sum()",
+        "kept.backward(); epoch()",
+    ]
     for cell, expected in zip(cells, notebook.machine.plainly(cells, notebook.cwd), strict=True):
         assert notebook.show(cell) == expected.text.strip()
         notebook.give_way()

@@ -211,3 +211,22 @@ def test_a_class_without_a_module_is_like_any_other(tmp_path, made):
         session.move()
         assert session.run("total.add(1), lib.options") == "(3, {'a': 2})"
         assert session.pinned() == ["x"] and ["NB0904" in it for it in session.notices] == [False], session.notices
+
+
+FREEING = """
+import ctypes, os
+_libc = ctypes.CDLL(None); _libc.malloc.restype = ctypes.c_size_t
+def _free(address): _libc.free(ctypes.c_void_p(address))
+class Random:
+    def __init__(self): self._generator = _libc.malloc(64)
+    def __del__(self): _free(self._generator)
+class Tidy:
+    def __init__(self): self.size, self.process = 1 << 40, os.getpid()
+    def __del__(self): self.size > 0 and str(self.process)
+"""
+
+
+def test_a_large_number_that_a_destructor_passes_on_is_an_address_whatever_its_name(tmp_path):
+    with moving() as session:
+        session.run(with_library(tmp_path, FREEING), "random, tidy = lib.Random(), lib.Tidy()")
+        assert session.pinned() == ["random"] and "owns something in compiled code" in session.notices[0]

@@ -22,10 +22,10 @@ PARQUET = FRAME + "import os, pyarrow as pa, pyarrow.parquet as pq; frame.to_par
 def test_a_model_of_catboost_keeps_what_its_training_has_told(cls, target):
     made = f"import catboost; y = {target}; model, later = (catboost.{cls}(iterations=it, verbose=0, thread_count=1) for it in (9, 2))"
     fit = "model.fit(frame, y, cat_features=['k'], eval_set=(frame[:4], y[:4]), use_best_model=False);"
-    told = "it.n_features_in_, it.get_n_features_in(), it.evals_result_, it.best_score_, it.get_test_evals(), it.best_iteration_"
-    ask = f"for it in (model, later): print({told}, it.predict(frame[:3], 'RawFormulaVal'), it.feature_importances_, it.tree_count_)"
+    told = "it.n_features_in_, it.get_n_features_in(), it.evals_result_, it.best_score_, error_of(it.get_test_evals) or it.get_test_evals()"
+    ask = f"for it in (model, later): print({told}, it.predict(frame[:3], 'RawFormulaVal'), it.feature_importances_, it.best_iteration_)"
     go_on = "later.fit(frame, y, cat_features=['k'], init_model=model); model.shrink(5)"
-    replace = "later.save_model('later'); model.load_model('later'); later.fit(frame[['a']], y);"
+    replace = "later.save_model('later'); model.load_model('later'); later.fit(frame[:50], y[:50], cat_features=['k']);"
     check_beside_plain([FRAME, made, MOVE, fit, CRASH, go_on, ask, MOVE, ask, replace, ask, MOVE, ask])
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import pickle
 from typing import TYPE_CHECKING, Any
 
@@ -39,8 +40,9 @@ class Array(Kind):
 class Memory(Kind):
     types = (cupy.cuda.BaseMemory,)
 
-    def children(self, memory: Any) -> tuple[()]:
-        return ()
+    def children(self, memory: Any) -> list[Any]:
+        """Borrowed memory leads to its owner, such as a tensor of torch."""
+        return [] if type(memory) in _OWN else gc.get_referents(memory)
 
     def reduce(self, pickler: StatePickler, memory: Any) -> Any:
         if Context.has_older_nodes or type(memory) not in _OWN:

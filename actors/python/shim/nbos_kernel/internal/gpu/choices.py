@@ -38,7 +38,7 @@ class Choices(Setting):
             fraction, stream = self._by_device[position]
             with cuda.device(position):  # a stream makes its device the current one
                 cuda.set_stream(torch_cuda.stream(cuda.Stream, position, *stream))
-            cuda.set_per_process_memory_fraction(fraction, position)
+                cuda.set_per_process_memory_fraction(fraction, position)
         self._has_moved = False
 
     def end(self) -> None:
@@ -47,8 +47,9 @@ class Choices(Setting):
         for position in range(0 if self._has_moved else cuda.device_count()):
             before = choice = self._by_device.get(position, _Choice())
             if hasattr(cuda, "get_per_process_memory_fraction"):  # since torch 2.6
-                # The setter refuses a number above one, which an allocator without a limit may tell.
-                choice = choice._replace(fraction=min(cuda.get_per_process_memory_fraction(position), 1.0))
+                with cuda.device(position):  # in torch 2.6, this question makes its device the current one
+                    # The setter refuses a number above one, which an allocator without a limit may tell.
+                    choice = choice._replace(fraction=min(cuda.get_per_process_memory_fraction(position), 1.0))
             if threading.current_thread() is threading.main_thread():
                 current = cuda.current_stream(position)
                 place = torch_cuda.place_of(current) if current.stream_id else None

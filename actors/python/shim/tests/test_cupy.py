@@ -1,0 +1,32 @@
+"""CuPy has no stand-in, so these tests need a real GPU."""
+
+from __future__ import annotations
+
+import importlib.util
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+from bed import Machine, Notebook
+from test_cuda import same_as_plain
+
+HAS_GPU = shutil.which("nvidia-smi") is not None and importlib.util.find_spec("cupy") is not None
+pytestmark = [pytest.mark.skipif(not HAS_GPU, reason="there is no GPU with CuPy"), pytest.mark.heavy]
+
+
+@pytest.fixture
+def machine(tmp_path_factory: pytest.TempPathFactory) -> Machine:
+    uuid = subprocess.check_output(["nvidia-smi", "--id=0", "--query-gpu=uuid", "--format=csv,noheader"], text=True, timeout=60)
+    return Machine(Path(tmp_path_factory.mktemp("machine")), 1, uuid.strip())
+
+
+def test_views_go_on_sharing_their_memory(notebook: Notebook) -> None:
+    made = "import cupy; a = cupy.arange(12.0).reshape(3, 4); row, turned, steps, empty = a[1], a.T, a[::-1, ::2], cupy.zeros((0, 3))"
+    shown = "print(a, row, turned, steps, turned.flags.f_contiguous, steps.strides, empty.shape)"
+    same_as_plain(notebook, [made, "row += 1", shown, "a[1, 0] = 9", shown])
+
+
+def test_an_array_in_the_memory_of_a_tensor_is_pinned(notebook: Notebook) -> None:
+    notebook.run("import cupy, torch; tensor = torch.zeros(4, device='cuda'); array = cupy.asarray(tensor)")
+    assert "array" in notebook.manifest.pinned
