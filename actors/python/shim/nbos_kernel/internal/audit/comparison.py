@@ -19,7 +19,7 @@ from nbos_kernel.internal.audit import trust
 from nbos_kernel.internal.audit.description import STAYS, Describer, Description, Node, text_of
 from nbos_kernel.internal.audit.trust import package_of
 from nbos_kernel.internal.kinds import handles
-from nbos_kernel.internal.kinds.parts import ADDRESSES
+from nbos_kernel.internal.kinds.parts import may_point
 from nbos_kernel.internal.objects import by_class
 from nbos_kernel.internal.settings import writers
 from nbos_kernel.objects import libraries
@@ -263,7 +263,7 @@ def _may_be_in_one(cls: type, step: str, original: Node, copy: dict[str, Any]) -
 
 def _without_addresses(text: str) -> str:
     """A library may also put the `id` of an object into a text, as the name of something that has none."""
-    return re.sub(r"(?<![\w.])\d{14,15}(?![\w.])", lambda it: "<address>" if int(it[0]) in ADDRESSES else it[0], text)
+    return re.sub(r"(?<![\w.])\d{7,15}(?![\w.])", lambda it: "<address>" if may_point(int(it[0])) else it[0], text)
 
 
 def _shorten(path: str) -> str:

@@ -29,6 +29,13 @@ _MOST = 16
 _LEVELS = 4
 # Linux gives a process its memory here.
 ADDRESSES = range(1 << 46, 1 << 48)
+# The Python of Debian and Ubuntu lies at a low address, and `malloc` gives the memory behind it. Other Pythons make this range empty.
+_LOW_ADDRESSES = range(id(None) // 16 * 16, 1 << 34, 16)
+
+
+def may_point(number: int) -> bool:
+    """Whether it can be a pointer of compiled code. A search among the notebook's data takes only `ADDRESSES`, where few data lie."""
+    return number in ADDRESSES or number in _LOW_ADDRESSES
 
 
 def words_of(obj: Any) -> list[int]:
@@ -128,7 +135,7 @@ def _field_with(owner: Any, part: Any) -> str | None:
 
 def _first_address(obj: Any) -> int | None:
     """Later words may never have been written. Cython begins all objects of a class with the same table."""
-    return None if hasattr(type(obj), "__pyx_vtable__") else next((it for it in words_of(obj) if it in ADDRESSES and it != id(None)), None)
+    return None if hasattr(type(obj), "__pyx_vtable__") else next((it for it in words_of(obj) if may_point(it) and it != id(None)), None)
 
 
 @by_class.cached

@@ -11,6 +11,7 @@ import weakref
 from types import FunctionType
 from typing import Any
 
+from nbos_kernel.internal.kinds.parts import may_point
 from nbos_kernel.internal.objects import layouts
 from nbos_kernel.kinds import instances, pickle_hooks
 from nbos_kernel.objects.bytecode import code_names
@@ -57,10 +58,14 @@ def reduce(obj: Any) -> Any:
     is_shared = instances.shares_attributes(obj)
     for value in instances.all_attributes(obj).values():
         keys = [next(iter(value), None)] if type(value) is dict else ()
-        if any(pickle_hooks.is_pointer(it) or (type(it) is int and abs(it) > _LARGEST) for it in (*pickle_hooks.contents(value, 1), *keys)):
+        if any(map(_is_of_process, (*pickle_hooks.contents(value, 1), *keys))):
             return NotImplemented
     reduced = instances.reduce(obj, SHAPES[type(obj)], is_shared)
     return reduced if reduced is NotImplemented else (made, (reduced[0], *reduced[1]), *reduced[2:])
+
+
+def _is_of_process(it: Any) -> bool:
+    return abs(it) > _LARGEST or may_point(it) if type(it) is int else pickle_hooks.is_pointer(it)
 
 
 @stored("rebuild.unhooked")
