@@ -214,19 +214,34 @@ def test_a_class_without_a_module_is_like_any_other(tmp_path, made):
 
 
 FREEING = """
-import ctypes, os
+import ctypes, os, weakref
 _libc = ctypes.CDLL(None); _libc.malloc.restype = ctypes.c_size_t
 def _free(address): _libc.free(ctypes.c_void_p(address))
 class Random:
     def __init__(self): self._generator = _libc.malloc(64)
     def __del__(self): _free(self._generator)
+class Finalized:
+    def __init__(self): self._generator = _libc.malloc(64); self._finalizer = weakref.finalize(self, _free, self._generator)
+_states = {}
+def _state():
+    if 0 not in _states: _states[0] = Finalized()
+    return _states[0]
+def seed(number): _state()._seed = number
 class Tidy:
-    def __init__(self): self.size, self.process = 1 << 40, os.getpid()
+    def __init__(self): self.size, self.process = 1 << 40, os.getpid(); weakref.finalize(self, str, self.process)
     def __del__(self): self.size > 0 and str(self.process)
 """
 
 
-def test_a_large_number_that_a_destructor_passes_on_is_an_address_whatever_its_name(tmp_path):
+@pytest.mark.parametrize("owner", ["Random", "Finalized"])
+def test_a_large_number_that_a_destructor_passes_on_is_an_address_whatever_its_name(tmp_path, owner):
     with moving() as session:
-        session.run(with_library(tmp_path, FREEING), "random, tidy = lib.Random(), lib.Tidy()")
-        assert session.pinned() == ["random"] and "owns something in compiled code" in session.notices[0]
+        session.run(with_library(tmp_path, FREEING), f"random, other, tidy = lib.{owner}(), lib.{owner}(), lib.Tidy()")
+        assert session.pinned() == ["other", "random"] and "owns something in compiled code" in session.notices[0]
+
+
+def test_a_library_that_keeps_such_an_owner_is_pinned(tmp_path):
+    with moving() as session:
+        session.run(with_library(tmp_path, FREEING), "lib.seed(1)")
+        session.move()
+        assert session.pinned() == ["lib.*"]

@@ -19,6 +19,7 @@ import dis
 import functools
 import itertools
 import re
+import weakref
 from collections import Counter
 from collections.abc import Iterator
 from types import FunctionType
@@ -153,6 +154,17 @@ def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
     if not (native or items or pairs or fill or (state is not None and defines(cls, "__setstate__") and not is_constructed)):
         spare = constructors.spare_of(pickler, cls, attributes, {*given, *map(id, left_out.values())}, derived)
     return constructors.reduce(pickler, obj, whole, spare, derived)
+
+
+def is_freed_by_finalizer(obj: Any) -> bool:
+    """Whether it has no pickle hook, and a `weakref.finalize` gets an address from its attributes, as in the random generators of CuPy."""
+    if not weakref.getweakrefcount(obj) or ((hooks := of(type(obj))) and hooks.pickles):
+        return False
+    calls = [
+        it.__callback__.peek() for it in weakref.getweakrefs(obj) if type(it) is weakref.ref and type(it.__callback__) is weakref.finalize
+    ]
+    passed = {it for call in filter(None, calls) for it in call[2] if type(it) is int and it > _HIGHEST_PID and it != id(obj)}
+    return bool(passed) and any(type(it) is int and it in passed for it in instances.all_attributes(obj).values())
 
 
 def _names_its_function(cls: Any, attributes: dict[str, Any], arguments: tuple[Any, ...]) -> bool:

@@ -265,6 +265,8 @@ class StatePickler(cloudpickle_package.Pickler):
         cls: Any = type(obj)
         if unowned.stays(self, obj):
             return self.pin(obj, unowned.WHY)
+        if pickle_hooks.is_freed_by_finalizer(obj):
+            return self.pin(obj, pickle_hooks.OWNS_NATIVE)
         if (hooks := pickle_hooks.of(cls)) is not None:
             return pickle_hooks.reduce(self, obj, hooks)
         if additions.of_base(cls) is not None:
