@@ -63,7 +63,7 @@ class Hooks(NamedTuple):
 
     pickles: bool
     frees: bool
-    # Its ``__del__`` passes these attributes to a call.
+    # The class's ``__del__`` passes these attributes to a call.
     freed: frozenset[str] = frozenset()
 
 
@@ -157,7 +157,7 @@ def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
 
 
 def is_freed_by_finalizer(obj: Any) -> bool:
-    """Whether it has no pickle hook, and a `weakref.finalize` gets an address from its attributes, as in the random generators of CuPy."""
+    """A `weakref.finalize` may get an address from the attributes of an object without hooks, as in the random generators of CuPy."""
     if not weakref.getweakrefcount(obj) or ((hooks := of(type(obj))) and hooks.pickles):
         return False
     calls = [

@@ -111,7 +111,7 @@ class Events:
     """CUDA tells only the time between two events of one process. A mark ties them to the host's clock, which any process can read."""
 
     def __init__(self) -> None:
-        # These are the notes of the living events that measure time.
+        # The set has the notes of the living events that measure time.
         self._timed: weakref.WeakSet[_Note] = weakref.WeakSet()
         self._marks: dict[int, _Mark] = {}
 

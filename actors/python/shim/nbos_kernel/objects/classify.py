@@ -184,5 +184,5 @@ def nans() -> dict[str, float]:
 
 
 def allows_weak_references(cls: type) -> bool:
-    """Some versions of torch, such as 2.11, leave them dangling at the end of a stream or an event of CUDA."""
+    """Some versions of torch, such as 2.11, leave weak references dangling at the end of a stream or an event of CUDA."""
     return bool(cls.__weakrefoffset__) and not any(module_name(it) == "torch" and it.__name__ in ("Event", "Stream") for it in cls.__mro__)

@@ -34,7 +34,7 @@ _LOW_ADDRESSES = range(id(None) // 16 * 16, 1 << 34, 16)
 
 
 def may_point(number: int) -> bool:
-    """Whether it can be a pointer of compiled code. A search among the notebook's data takes only `ADDRESSES`, where few data lie."""
+    """A number in either range can be a pointer. A search in the notebook's data takes only `ADDRESSES`, where few values lie."""
     return number in ADDRESSES or number in _LOW_ADDRESSES
 
 

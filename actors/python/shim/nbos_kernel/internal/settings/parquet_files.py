@@ -17,7 +17,7 @@ class Opening(NamedTuple):
     options: dict[str, Any]
 
 
-# Only files that were opened by a local path are here.
+# The table has only the files that were opened by a local path.
 OPENINGS: weakref.WeakKeyDictionary[Any, Opening] = weakref.WeakKeyDictionary()
 
 
