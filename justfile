@@ -197,7 +197,8 @@ gpu *options:
     cargo build --release -p nbos
     target/release/nbos doctor --python target/python-tests/bin/python --report target/gpu.md {{options}}
     target/python-libraries/bin/python -B integration/gpu/examples.py "$(nvidia-smi --id=0 --query-gpu=uuid --format=csv,noheader)" >>target/gpu.md
-    cp target/gpu.md docs/internals/results/gpu.md
+    sed -i '/^<!-- /q' docs/internals/results/gpu.md
+    tail -n +2 target/gpu.md >>docs/internals/results/gpu.md
 
 # eighteen kernels on six GPUs, a day of the real trace if it is there, else of one that is made; results in target/load-18
 load-18 start="38880" speed="360":

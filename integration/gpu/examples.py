@@ -6,7 +6,6 @@ another order from run to run, so the largest difference of a loss is told, and 
 
 from __future__ import annotations
 
-import importlib.util
 import json
 import os
 import sys
@@ -37,8 +36,12 @@ def difference(machine: Machine, path: str, *, moves: bool) -> str:
 
 
 def row(machine: Machine, path: str) -> str:
-    if path != SHORT and importlib.util.find_spec("peft") is None:
-        return f"| `{path}` | not run: it needs the large libraries | |"
+    """A notebook may need a library or a download that this machine lacks."""
+    with tempfile.TemporaryDirectory() as cwd:
+        try:
+            machine.expected(path, Path(cwd))
+        except AssertionError:
+            return f"| `{path}` | not run: it fails in a plain kernel | |"
     return f"| `{path}` | {difference(machine, path, moves=False)} | {difference(machine, path, moves=True)} |"
 
 
