@@ -222,6 +222,8 @@ class Random:
     def __del__(self): _free(self._generator)
 class Finalized:
     def __init__(self): self._generator = _libc.malloc(64); self._finalizer = weakref.finalize(self, _free, self._generator)
+class ByKeyword:
+    def __init__(self): self.at = _libc.malloc(64); weakref.finalize(self, _free, address=self.at)
 _states = {}
 def _state():
     if 0 not in _states: _states[0] = Finalized()
@@ -233,10 +235,11 @@ class Tidy:
 """
 
 
-@pytest.mark.parametrize("owner", ["Random", "Finalized"])
+@pytest.mark.parametrize("owner", ["lib.Random", "lib.Finalized", "lib.ByKeyword", "Derived"])
 def test_a_large_number_that_a_destructor_passes_on_is_an_address_whatever_its_name(tmp_path, owner):
     with moving() as session:
-        session.run(with_library(tmp_path, FREEING), f"random, other, tidy = lib.{owner}(), lib.{owner}(), lib.Tidy()")
+        session.run(with_library(tmp_path, FREEING), "class Derived(lib.Finalized): pass")
+        session.run(f"random, other, tidy = {owner}(), {owner}(), lib.Tidy()")
         assert session.pinned() == ["other", "random"] and "owns something in compiled code" in session.notices[0]
 
 

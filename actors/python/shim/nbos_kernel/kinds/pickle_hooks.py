@@ -163,7 +163,8 @@ def is_freed_by_finalizer(obj: Any) -> bool:
     calls = [
         it.__callback__.peek() for it in weakref.getweakrefs(obj) if type(it) is weakref.ref and type(it.__callback__) is weakref.finalize
     ]
-    passed = {it for call in filter(None, calls) for it in call[2] if type(it) is int and it > _HIGHEST_PID and it != id(obj)}
+    arguments = (it for _, _, positional, named in filter(None, calls) for it in (*positional, *named.values()))
+    passed = {it for it in arguments if type(it) is int and it > _HIGHEST_PID and it != id(obj)}
     return bool(passed) and any(type(it) is int and it in passed for it in instances.all_attributes(obj).values())
 
 

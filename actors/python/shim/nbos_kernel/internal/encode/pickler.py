@@ -232,7 +232,11 @@ class StatePickler(cloudpickle_package.Pickler):
         return self._entered(obj, self.ordinary(obj) if reduced is NotImplemented else reduced)
 
     def _entered(self, obj: Any, reduced: Any) -> Any:
-        return interned.with_entry(obj, reduced, self.of_libraries) if weakref.getweakrefcount(obj) else reduced
+        if not weakref.getweakrefcount(obj):
+            return reduced
+        if pickle_hooks.is_freed_by_finalizer(obj):  # a class of the notebook does not pass `whole`
+            return self.pin(obj, pickle_hooks.OWNS_NATIVE)
+        return interned.with_entry(obj, reduced, self.of_libraries)
 
     def pin(self, obj: Any, why: str) -> Any:
         """Replace an object by a placeholder."""
