@@ -43,6 +43,11 @@ CASES = {
         "x[2][0] += 1; x[0].append(7); x[4].note = x[5]; view = memoryview(x[7]); view[0] += 1",
         "x[:9], x[4].note is x[5], view.obj is x[7]",
     ),
+    "decimals": (
+        "from decimal import Decimal as D; x = [[D(it), D(n) / 7] for n in range(900) for it in ('-0.0', '1.50', '1E+3', 'sNaN7', '-inf')]",
+        "x[5][1] += 1",
+        "x[:7]",
+    ),
     "slices": ("x = [(slice(n), slice([n], None, -1)) for n in range(5000)]", "x[3][1].start.append(1)", "x[:5]"),
     "a few keys that hash a table": (
         "class K:\n  def __init__(s, n): s.d = {n: [n]}\n  def __hash__(s): return sum(s.d)\n  def __eq__(s, o): return s.d == o.d\n"

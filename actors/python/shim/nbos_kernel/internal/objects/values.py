@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import decimal
 import io
 import operator
 import pickle
@@ -24,10 +25,11 @@ from nbos_kernel.objects.singletons import Singletons
 from nbos_kernel.objects.survey import MANY
 from nbos_kernel.stored import stored
 
-# Libraries for tests put a class of their own in its place.
-_DATE = datetime.date
+# Libraries for tests put a class of their own in their place.
+_DATE, _DECIMAL = datetime.date, decimal.Decimal
 # Each function takes values of its class, and gives an object that loads as their copies.
 COLUMNS: dict[type, Callable[[list[Any]], Any]] = {_DATE: lambda dates: Call(map, _DATE.fromordinal, list(map(_DATE.toordinal, dates)))}
+COLUMNS[_DECIMAL] = lambda numbers: Call(map, _DECIMAL, list(map(str, numbers)))
 # These are the kinds of numpy's scalars that hold no object and are no view.
 _KINDS = "biufcmMSU"
 # These zones are values too.
