@@ -15,6 +15,7 @@ CASES = {
     "pairs": ("u, v = set(), set(); edges = {(id(u), id(v)): 3}", "edges[id(u), id(v)]"),
     "attributes": (NODE + "nodes = [Node(), Node()]", "nodes.append(Node()); [(it.key == id(it), Node.seen[id(it)]) for it in nodes]"),
     "closure": (MEMO + "rank = counter(); p, q = [], []; rank(p), rank(q)", "rank(q), rank(p)"),
+    "passed on by a hook": ("a = [1]; x = lib.Slotted(a, [2])", "x.items[id(a)] is a"),
     "many": ("many = [{'n': it} for it in range(5000)]; at = {id(it): it['n'] for it in many}", "sum(at[id(it)] for it in many)"),
     "few of many": ("lots = [[it] for it in range(5000)]; marks = {id(lots[7]), id(lots[4000])}", "[it for it in lots if id(it) in marks]"),
     "whole": ("big = [[it] for it in range(5000)]; of_big = id(big)", "big[5].append(0); of_big == id(big), big[5]"),
@@ -110,6 +111,11 @@ class Problem:
     def __init__(self, *unknowns): self.table, self.terms = {it.number: it for it in unknowns}, dict.fromkeys(unknowns, 1)
     def __getstate__(self): return list(self.table.values()), self.terms
     def __setstate__(self, state): self.table, self.terms = {it.number: it for it in state[0]}, state[1]
+class Slotted:
+    __slots__ = ("items",)
+    def __init__(self, *items): self.items = collections.OrderedDict((id(it), it) for it in items)
+    def __getstate__(self): return {name: getattr(self, name) for name in self.__slots__}
+    def __setstate__(self, state): [setattr(self, *it) for it in state.items()]
 class Signal:
     def __init__(self): self.senders, self.receivers = {}, collections.defaultdict(list, {0: []})
     def connect(self, receiver, sender): self.senders[id(sender)] = weakref.ref(sender); self.receivers[id(sender)].append(receiver)
@@ -121,6 +127,7 @@ OF_LIBRARY = {
     "weak table": ("class Own: pass\na = Own(); x = {'on': [lib.Signal()]}; x['on'][0].connect(lambda: 1, a)", "x['on'][0].send(a)"),
     "memo": ("import copy; a, x = [[1], [2]], {}; twin = copy.deepcopy(a, x)", "copy.deepcopy(a[0], x) is twin[0]"),
     "stored numbers": ("a = lib.Unknown(); x = lib.Problem(a, lib.Unknown())", "x.table[id(a)] is a, x.terms[a]"),
+    "passed on by a hook": ("a = [1]; x = lib.Slotted(a, [2])", "x.items[id(a)] is a"),
     "many": ("rows = [[it] for it in range(3000)]; x = lib.Ordered(*rows[::2])", "rows.append([]); sum(it in x for it in rows)"),
 }
 
@@ -134,3 +141,7 @@ def test_the_table_of_a_library_finds_its_objects(case, tmp_path):
 def test_a_library_without_such_a_table_keeps_its_numbers(tmp_path):
     named = "class Plot:\n    def __init__(self): self.number = id(self); self.label = f'plot {self.number}'"
     check_beside_plain([with_library(tmp_path, named), "id(1); x = lib.Plot()", MOVE, "x.label == f'plot {x.number}'"])
+
+
+def test_the_check_of_copies_accepts_an_ordered_table_with_new_numbers(tmp_path):
+    check_beside_plain([with_library(tmp_path, TABLES), "a = [1]; x = lib.Slotted(a, [2])", MOVE, "x.items[id(a)] is a"])

@@ -116,7 +116,7 @@ class Describer(Digest):
 
     def _by_address(self, obj: Any, cls: type) -> Found | None:
         """The values of a dictionary with addresses as keys, and its other keys."""
-        if cls not in (dict, collections.defaultdict):
+        if cls not in (dict, collections.defaultdict, collections.OrderedDict):
             return None
         keys = list(itertools.islice(obj, _ITEMS))
         others = [it for it in keys if type(it) is not int or it not in ADDRESSES]

@@ -15,9 +15,11 @@ import re
 import sys
 import weakref
 from collections.abc import Iterable
+from contextlib import suppress
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
+from nbos_kernel.internal.kinds import hook_calls
 from nbos_kernel.internal.kinds.parts import ADDRESSES
 from nbos_kernel.internal.objects import by_class, layouts
 from nbos_kernel.internal.objects.by_class import module_name
@@ -84,7 +86,7 @@ class Identities:
         """The objects whose numbers the value has."""
         if type(value) not in ATOMS and (owners := _owners_of_tables(value)):
             self._is_used = True
-            _FOLLOWED.update(filter(None, (_plain_library(it) for it in owners if it is not None)))
+            _FOLLOWED.update(filter(None, (_plain_library(type(it)) for it in owners if it is not None)))
         if not self._is_used or Context.has_older_nodes or not self.objects(_numbers(value, is_sample=True), namespace, value):
             return {}
         found = self.objects(_numbers(value, is_sample=False), namespace, value)
@@ -134,25 +136,40 @@ def _plain_library(cls: Any) -> str | None:
 
 
 def _owners_of_tables(value: Any) -> list[Any]:
-    """For each table whose keys are addresses of the value's objects, the class of the nearest object of a library above it, or None."""
+    """For each table whose keys are addresses of the value's objects, the nearest object of a library above it, or None."""
     work: list[tuple[Any, Any]] = [(value, None)]
     tables = []
     for it, owner in work:
         cls: Any = type(it)
         if is_a(it, dict) and type(key := next(iter(dict.keys(it)), None)) is int and key in ADDRESSES:
-            tables.append((key, dict.get(it, key), owner))
+            tables.append((it, key, owner))
         if len(work) < _NEAREST and (cls in _HOLDERS or module_name(cls) == "__main__" or _plain_library(cls)):
-            owner = cls if _plain_library(cls) else owner
+            owner = it if _plain_library(cls) else owner
             work += [(part, owner) for part in first_parts(it) if type(part) not in ATOMS and not is_a(part, type)]
-    near = [*(it for it, _ in work), *(part for _, it, _ in tables for part in pickle_hooks.contents(it, 1))] if tables else []
+    near = (
+        [*(it for it, _ in work), *(part for it, key, _ in tables for part in pickle_hooks.contents(dict.get(it, key), 1))]
+        if tables
+        else []
+    )
     addresses = {id(weakref.ref.__call__(it) if is_a(it, weakref.ref) else it) for it in near}
-    return [owner for key, it, owner in tables if key in addresses and not _is_renewed(owner, key, it)]
+    return [owner for it, key, owner in tables if key in addresses and not _is_renewed(owner, it, key)]
 
 
-def _is_renewed(owner: Any, key: int, value: Any) -> bool:
-    """A hook can make its table again, unless it takes the numbers from attributes of the values."""
-    has_hooks = owner is not None and pickle_hooks.of(owner) is not None
-    return has_hooks and not any(type(it) is int and it == key for it in instances.all_attributes(value).values())
+def _is_renewed(owner: Any, table: Any, key: int) -> bool:
+    """A hook can make its table again, unless it passes the table on or takes the numbers from attributes of the values."""
+    if owner is None or pickle_hooks.of(type(owner)) is None or _passes_on(owner, table):
+        return False
+    return not any(type(it) is int and it == key for it in instances.all_attributes(dict.get(table, key)).values())
+
+
+def _passes_on(owner: Any, table: Any) -> bool:
+    """Whether the hook's answer has this very attribute, and the load does not compute it."""
+    with suppress(Exception):  # the pickler deals with the errors of a hook
+        answer = hook_calls.reduce_value(owner)
+        names = {name for name, it in instances.all_attributes(owner).items() if it is table}
+        is_given = any(it is table for it in pickle_hooks.contents(answer[1:3], 3))
+        return is_given and bool(names - pickle_hooks.computed_at_load(type(owner), answer[0]))
+    return False
 
 
 def first_parts(it: Any) -> Iterable[Any]:
