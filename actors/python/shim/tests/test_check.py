@@ -369,3 +369,39 @@ def load(value): return USUAL.Amount(value)
 def test_a_copy_keeps_its_class_among_those_that_a_library_makes_under_one_name(tmp_path):
     made = "units = lib.Registry(); amount = units.Amount(1)"
     check_beside_plain([with_library(tmp_path, REGISTRIES), made, MOVE, "amount.plus(units.Amount(2)), amount.registry is units"])
+
+
+SCORES = """
+class Forgets:
+    def __init__(self): self.marks = [1]
+    def __del__(self): pass
+    def __reduce__(self): return Forgets, (), {"marks": []}
+class Score:
+    def __init__(self, part): self._parts = [part]
+    def __eq__(self, other): return True
+    def __hash__(self): return 0
+class Counts:
+    def __init__(self, number): self.number = number
+    def __del__(self): pass
+    def __reduce__(self): return Counts, (self.number + (1 << 20),)
+class Rounds(__import__("datetime").timedelta):
+    def __del__(self): pass
+    def __reduce__(self): return Rounds, (self.days,)
+"""
+
+
+@pytest.mark.parametrize(
+    "making",
+    [
+        "a = lib.Score(lib.Forgets()); x = [[[[a._parts[0]]]]]",
+        "x = lib.Counts((1 << 46) + 16)",
+        "x = lib.Counts(1 << 33)",
+        "x = lib.Rounds(1, 5)",
+    ],
+    ids=["also below a cache", "like a high address", "like a low address", "content of the base"],
+)
+def test_a_difference_is_not_excused(tmp_path, making):
+    with moving(NBOS_CHECK="on") as session:
+        session.run(with_library(tmp_path, SCORES), making)
+        session.move()
+        assert "x" in session.pinned()

@@ -25,6 +25,26 @@ def test_attributes_that_a_hook_packs_apart_stay_one_object(tmp_path):
     check_beside_plain([with_library(tmp_path, PACKING), making, CRASH, training, *drawing])
 
 
+def test_a_derived_value_keeps_the_fields_that_its_own_hook_forgets(tmp_path):
+    source = """
+import datetime, decimal
+class Moment(datetime.datetime):
+    def __reduce_ex__(self, protocol): return type(self), (*self.timetuple()[:6], self.microsecond, self.tzinfo)
+class Price(decimal.Decimal):
+    def __reduce__(self): return Price, (float(self),)
+class Span(datetime.timedelta):
+    def __init__(self, days): self.steps = (it for it in ())
+    def __reduce__(self): return Span, (self.days,)
+"""
+    making = """import datetime, zoneinfo
+class Time(datetime.time):
+    def __reduce_ex__(self, protocol): return Time, (self.hour,)
+late = lib.Moment(2024, 10, 27, 2, 30, tzinfo=zoneinfo.ZoneInfo('Europe/Berlin'), fold=1); late.label = 'second'
+x = [lib.Price('0.10'), Time(2, 30, fold=1), lib.Span(3)]; many = [late.replace(second=n % 60) for n in range(2000)]"""
+    asking = "late.isoformat(), late.label, many[-1].isoformat(), x"
+    check_beside_plain([with_library(tmp_path, source), making, CRASH, asking, MOVE, asking])
+
+
 def test_a_value_keeps_the_attributes_that_the_hook_of_its_base_leaves_out(tmp_path):
     source = """
 import datetime, decimal

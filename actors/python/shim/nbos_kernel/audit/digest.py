@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from nbos_kernel.compat import stdlib
-from nbos_kernel.internal.kinds import hints, hook_calls, stamps
+from nbos_kernel.internal.kinds import additions, hints, hook_calls, stamps
 from nbos_kernel.internal.objects import exports
 from nbos_kernel.internal.objects.by_class import module_name
 from nbos_kernel.kinds import instances
@@ -395,7 +395,7 @@ def _content(obj: Any, most: int) -> list[Child] | None:
     for base in (int, float, complex, str, bytes, bytearray):
         if isinstance(obj, base):
             return [("<value>", bytes(obj) if base is bytearray else base.__new__(base, obj) if base is not str else str.__str__(obj))]
-    return None
+    return [(f"<value {i}>", it) for i, it in enumerate(additions.value_of(obj))] if additions.value_base(type(obj)) else None
 
 
 def _slots(obj: Any, kind: type) -> list[Child]:

@@ -19,7 +19,7 @@ from nbos_kernel.internal.audit import trust
 from nbos_kernel.internal.audit.description import STAYS, Describer, Description, Node, text_of
 from nbos_kernel.internal.audit.trust import package_of
 from nbos_kernel.internal.kinds import handles
-from nbos_kernel.internal.kinds.parts import may_point
+from nbos_kernel.internal.kinds.parts import is_mapped, may_point
 from nbos_kernel.internal.objects import by_class
 from nbos_kernel.internal.settings import writers
 from nbos_kernel.objects import libraries
@@ -52,7 +52,7 @@ class Comparison:
         self._namespace = namespace
         self._names = {number: name for name, number in reversed(self._variables.items()) if type(number) is int}
         # The copies are kept, so that no other object gets their identities.
-        self._equal: dict[tuple[str | int, int], Any] = {}
+        self._equal: dict[tuple[str | int, int, bool], Any] = {}
         # The classes whose hooks have been read. None stands for one that has had no trial yet.
         self._steady: dict[type, bool | None] = {}
         # The first pair of each original that must stay one object.
@@ -65,10 +65,11 @@ class Comparison:
         return {name: where for name, where in found.items() if where is not None} | self._suspects
 
     def _variable(self, name: str) -> str | None:
-        met: dict[tuple[str | int, int], Any] = {}
+        met: dict[tuple[str | int, int, bool], Any] = {}
         work: list[Pair] = [(name, self._variables[name], self._namespace[name], False, None)]
         for pair in work:
-            key = pair[1], id(pair[2])
+            # An object that has passed as a part of a cache is compared again where it is none.
+            key = pair[1], id(pair[2]), pair[3]
             if key not in met and key not in self._equal:
                 met[key] = pair[2]
                 if (where := self._compare(pair, work)) is not None:
@@ -112,9 +113,7 @@ class Comparison:
         if cls is int and path.endswith("pid") and copy == os.getpid():
             return None
         if text != node.text and not (is_cache and isinstance(copy, dict)):
-            is_excused = (is_cache and not _UNFILLED.isdisjoint((text, node.text))) or _without_addresses(text) == _without_addresses(
-                node.text
-            )
+            is_excused = (is_cache and not _UNFILLED.isdisjoint((text, node.text))) or _differ_in_addresses(node.text, text)
             is_excused = is_excused or (cls is str and above is not None and _is_cached_under(above[2], copy, path))
             is_excused = is_excused or (text == "dict 0" and above is not None and self._keeps_functions(node, above[2], path))
             is_excused = is_excused or (path.endswith("<repr>") and above is not None and _has_random_order(above[2]))
@@ -261,9 +260,11 @@ def _may_be_in_one(cls: type, step: str, original: Node, copy: dict[str, Any]) -
     return is_descriptor and type(found) not in (FunctionType, MemberDescriptorType)
 
 
-def _without_addresses(text: str) -> str:
-    """A library may also put the `id` of an object into a text, as the name of something that has none."""
-    return re.sub(r"(?<![\w.])\d{7,15}(?![\w.])", lambda it: "<address>" if may_point(int(it[0])) else it[0], text)
+def _differ_in_addresses(original: str, copy: str) -> bool:
+    """A library may also put the `id` of an object into a text. The copy was made here, so its addresses lead to memory of this process."""
+    there, here = (re.split(r"(?<![\w.])(\d{7,15})(?![\w.])", it) for it in (original, copy))
+    numbers = ((int(old), int(new)) for old, new in zip(there[1::2], here[1::2]) if old != new)
+    return there[::2] == here[::2] and all(may_point(old) and may_point(new) and is_mapped(new) for old, new in numbers)
 
 
 def _shorten(path: str) -> str:

@@ -181,6 +181,8 @@ class StatePickler(cloudpickle_package.Pickler):
             return reduced
         if self.heap is not None and (cls is deque or cls is OrderedDict) and (items := self.heap.elements(obj)) is not None:
             return cls, ((), obj.maxlen) if cls is deque else (), items, None, None, fill_queue
+        if additions.value_base(cls) and (reduced := additions.as_value(obj)):
+            return self._entered(obj, reduced)
         shape = pickle_hooks.container_shape(cls)
         if shape is not None:
             return self._instance(obj, shape)

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import copyreg
+import datetime
+import decimal
 import enum
 from collections.abc import Container
+from types import FunctionType
 from typing import Any
 
 from nbos_kernel.internal.objects import by_class, layouts
@@ -14,11 +17,13 @@ from nbos_kernel.objects.bytecode import code_stores
 from nbos_kernel.objects.classify import defines, is_a, is_notebook_class
 from nbos_kernel.objects.kind import known
 from nbos_kernel.objects.libraries import library_of
+from nbos_kernel.objects.survey import is_value
 from nbos_kernel.settings import holders, statements
 from nbos_kernel.settings.modules import is_made_here
 
 # Code with one of these names can set an attribute, or leave it out of a pickle, by a text.
 _BY_TEXT = frozenset({"setattr", "__setattr__", "__dict__", "vars", "__getstate__"})
+_VALUES = (datetime.datetime, datetime.date, datetime.time, datetime.timedelta, decimal.Decimal)
 
 
 def of(obj: Any, but: Container[str] = ()) -> dict[str, Any]:
@@ -90,6 +95,33 @@ def compiled_base(cls: Any) -> type | None:
     base = getattr(cls.__reduce__, "__objclass__", object)
     is_inherited = library_of(cls) is not None and library_of(base) is None and pickle_hooks.of(cls) is None
     return base if is_inherited and holders.is_value(base) and not layouts.adds_fields(cls, base) else None
+
+
+@by_class.cached
+def value_base(cls: Any) -> Any:
+    """The base of a class of Python that is a date, a time or a decimal, and has pickle hooks of its own. None for other classes."""
+    base = next((it for it in _VALUES if issubclass(cls, it)), None)
+    has_hooks = base and any(type(vars(it).get(name)) is FunctionType for it in cls.__mro__ for name in pickle_hooks.HOOKS)
+    return base if base and has_hooks and not layouts.adds_fields(cls, base) else None
+
+
+def as_value(obj: Any) -> Any:
+    """The reduce value that asks only the `value_base`, because a derived hook may forget a field such as ``fold``.
+
+    None if the object shows a reason for its hook.
+    """
+    cls: Any = type(obj)
+    attributes = instances.all_attributes(obj)
+    is_plain = all(is_value(type(it)) and not pickle_hooks.is_derived(name) for name, it in attributes.items())
+    if not is_plain or defines(cls, "__del__") or instances.shares_attributes(obj):
+        return None
+    return with_these((instances.of_base, (cls, value_base(cls), True, *value_of(obj))), attributes)
+
+
+def value_of(obj: Any) -> tuple[Any, ...]:
+    """The arguments with which its `value_base` makes it."""
+    base = value_base(type(obj))
+    return tuple((base.__reduce_ex__(obj, 5) if "__reduce_ex__" in vars(base) else base.__reduce__(obj))[1])
 
 
 def loses_class(cls: Any, reduced: Any) -> bool:

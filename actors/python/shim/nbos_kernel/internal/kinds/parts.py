@@ -31,11 +31,17 @@ _LEVELS = 4
 ADDRESSES = range(1 << 46, 1 << 48)
 # The Python of Debian and Ubuntu lies at a low address, and `malloc` gives the memory behind it. Other Pythons make this range empty.
 _LOW_ADDRESSES = range(id(None) // 16 * 16, 1 << 34, 16)
+_LIBC = ctypes.CDLL(None)
 
 
 def may_point(number: int) -> bool:
     """A number in either range can be a pointer. A search in the notebook's data takes only `ADDRESSES`, where few values lie."""
     return number in ADDRESSES or number in _LOW_ADDRESSES
+
+
+def is_mapped(address: int) -> bool:
+    page = ctypes.c_void_p(address - address % os.sysconf("SC_PAGE_SIZE"))
+    return bool(_LIBC.mincore(page, ctypes.c_size_t(1), ctypes.create_string_buffer(1)) == 0)
 
 
 def words_of(obj: Any) -> list[int]:
