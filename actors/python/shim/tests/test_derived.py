@@ -94,6 +94,55 @@ class Columns(list, enum.Enum): ALL = ['a']
     check_beside_plain([making, CRASH, show, MOVE, show, MOVE, show])
 
 
+def test_enumerations_of_dates_paths_and_containers_keep_their_content():
+    making = """
+import enum, ipaddress, pathlib
+bases = {datetime.date: (2020, 1, 2), datetime.timedelta: (3, 4), datetime.time: (3, 4), decimal.Decimal: '1.50', complex: (1, 2)}
+bases |= {pathlib.PurePosixPath: 'a/b', ipaddress.IPv4Address: '1.2.3.4', frozenset: 'a', bytearray: b'ab', np.float32: 1.5}
+bases |= {collections.deque: ([1], 3), collections.OrderedDict: {'a': 1}, collections.defaultdict: (list, {1: [2]})}
+x = []
+for base, value in bases.items():
+    try:
+        x.append((base, enum.Enum('Own', {'A': value}, type=base, module='__main__').A))
+    except TypeError: pass  # the version of Python refuses this base
+"""
+    show = "print([(base.__repr__(it), it.value, it is type(it).A) for base, it in x])"
+    check_beside_plain([IMPORTS, making, "assert len(x) > 9", CRASH, show, MOVE, show])
+
+
+def test_a_member_that_its_enumeration_has_made_later_keeps_its_attributes():
+    making = """
+import enum
+class Code(enum.Enum):
+    KNOWN = 1
+    @classmethod
+    def _missing_(cls, value):
+        made = object.__new__(cls); made._name_, made._value_ = f'CODE_{value}', value
+        return cls._value2member_map_.setdefault(value, made)
+x = Code(9); x.seen = [3]
+"""
+    show = "x.seen.append(1); x, x is Code(9), x.seen"
+    check_beside_plain([making, CRASH, show, MOVE, show, MOVE, show])
+
+
+UNMADE = "import enum, itertools\nclass Own(itertools.count, enum.Enum): A = 1\nx = Own.A"
+
+
+def test_an_enumeration_that_cannot_be_made_again_is_pinned_before_a_move():
+    with moving(NBOS_CHECK="on") as session:
+        session.run(UNMADE)
+        session.move()
+        assert "x" in session.pinned()
+
+
+def test_a_cell_that_reaches_it_after_a_crash_gets_its_reply():
+    with moving() as session:
+        session.run(UNMADE)
+        session.crash()
+        assert session.run("x is Own.A") == "True"
+        assert "x" in session.pinned()
+
+
 def test_a_lazy_proxy_of_a_library_travels_as_itself(tmp_path):
     proxy = """
 import re

@@ -45,6 +45,22 @@ x = [lib.Price('0.10'), Time(2, 30, fold=1), lib.Span(3)]; many = [late.replace(
     check_beside_plain([with_library(tmp_path, source), making, CRASH, asking, MOVE, asking])
 
 
+def test_a_derived_value_that_its_library_finds_again_stays_that_object(tmp_path):
+    source = """
+import datetime, decimal
+class Day(datetime.date):
+    known = {}
+    def __new__(cls, *parts): return cls.known.setdefault(parts, super().__new__(cls, *parts))
+    def __reduce__(self): return Day, (self.year, self.month, self.day)
+class Rate(decimal.Decimal):
+    def __reduce__(self): return rate, (str(self),)
+RATES = {"0.5": Rate("0.5")}
+def rate(text): return RATES[text]
+"""
+    making, asking = "x = [lib.Day(2024, 1, 2), lib.rate('0.5')]", "x[0] is lib.Day(2024, 1, 2), x[1] is lib.rate('0.5')"
+    check_beside_plain([with_library(tmp_path, source), making, CRASH, asking, MOVE, asking])
+
+
 def test_a_value_keeps_the_attributes_that_the_hook_of_its_base_leaves_out(tmp_path):
     source = """
 import datetime, decimal

@@ -395,7 +395,8 @@ def _content(obj: Any, most: int) -> list[Child] | None:
     for base in (int, float, complex, str, bytes, bytearray):
         if isinstance(obj, base):
             return [("<value>", bytes(obj) if base is bytearray else base.__new__(base, obj) if base is not str else str.__str__(obj))]
-    return [(f"<value {i}>", it) for i, it in enumerate(additions.value_of(obj))] if additions.value_base(type(obj)) else None
+    base = additions.value_base(type(obj))
+    return [(f"<value {i}>", it) for i, it in enumerate(additions.value_of(obj, base))] if base else None
 
 
 def _slots(obj: Any, kind: type) -> list[Child]:

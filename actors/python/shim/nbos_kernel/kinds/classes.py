@@ -10,6 +10,7 @@ instances whose ``__hash__`` is one of them.
 from __future__ import annotations
 
 import abc
+import collections
 import enum
 import gc
 import sys
@@ -20,12 +21,12 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.compat import c_types, cloudpickle, stdlib
-from nbos_kernel.internal.kinds import interned
+from nbos_kernel.internal.kinds import additions, interned
 from nbos_kernel.internal.kinds.class_data import METHODS
 from nbos_kernel.internal.objects import class_writes, folding, siblings
 from nbos_kernel.internal.objects.by_class import module_name
 from nbos_kernel.internal.objects.members import own_dictionary
-from nbos_kernel.kinds import generated
+from nbos_kernel.kinds import generated, instances
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import ATOMS, covers_attributes, defines, is_a, is_notebook_class, own_dict_member
 from nbos_kernel.objects.codes import SOURCES
@@ -51,6 +52,7 @@ if sys.version_info >= (3, 14):
 _BUILTIN = type(object.__new__)
 # What ctypes wants to know of a class when it is made.
 _LAYOUT = ("_pack_", "_anonymous_", "_fields_", "_flags_", "_restype_", "_argtypes_", "_type_", "_length_")
+_MUTABLE = (list, dict, set, bytearray, collections.OrderedDict, collections.defaultdict, collections.deque)
 
 Skeleton = tuple[str, Any, str, tuple[Any, ...], dict[str, Any]]
 
@@ -366,19 +368,29 @@ class EnumMember(Kind):
             return pickler.ordinary(member)
         name = member._name_
         if name not in cls._member_map_:
-            return combination, (cls, member._value_)
+            # `_missing_` may have made it, and given it attributes.
+            return combination, (cls, member._value_), None if is_a(member, enum.Flag) else dict(member.__dict__), None, None, set_member
         if cls not in pickler.classes:
             return member_of, (cls, name)
-        base = next(it for it in cls._member_type_.__mro__ if not is_notebook_class(it))
-        arguments = () if base is object else (_plain(member, base),)
-        return own_member, (cls, name, base, arguments), dict(member.__dict__), None, None, set_member
+        base = next(it for it in cls._member_type_.__mro__ if instances.is_compiled(it))
+        reduced = own_member, (cls, name, base, _content(member, base)), dict(member.__dict__), None, None, set_member
+        slots = instances.slots_of_class(cls)
+        return additions.with_these(reduced, {name: it for name, it in instances.all_attributes(member).items() if name in slots})
 
 
-def _plain(member: Any, base: Any) -> Any:
-    """The member as an instance of the data type it is mixed with."""
-    if base in (int, float, str, bytes, tuple, complex):
-        return base.__getnewargs__(member)[0] if hasattr(base, "__getnewargs__") else member._value_
-    return base(member) if base in (list, dict, set) else member._value_
+def _content(member: Any, base: Any) -> tuple[Any, ...]:
+    """The arguments with which the compiled class that the member is mixed with makes it."""
+    if base is object:
+        return ()
+    if base is collections.defaultdict:
+        return member.default_factory, dict(member)
+    if base is collections.deque:
+        return list(member), member.maxlen
+    if base in _MUTABLE or base is frozenset:
+        return (base(member),)
+    if "__getnewargs__" in vars(base):
+        return tuple(base.__getnewargs__(member))
+    return additions.value_of(member, base) if base in additions.VALUES else (member._value_,)
 
 
 @stored("classes.member_of")
@@ -397,7 +409,7 @@ def own_member(cls: Any, name: str, base: Any, arguments: tuple[Any, ...]) -> An
     member = vars(cls).get("_member_map_", {}).get(name)
     if member is None:
         member = base.__new__(cls, *arguments)
-    if base in (list, dict, set):
+    if base in _MUTABLE:
         base.clear(member)
         base.__init__(member, *arguments)
     return member

@@ -63,7 +63,7 @@ class Shape:
         definers = {name: next((c for c in mro if name in vars(c)), None) for name in _HOOKS}
         self.hooks = any(c in notebook for c in definers.values())
         of_library = any(c is not None and c not in notebook and c not in _BUILTIN for c in definers.values())
-        compiled = any(_is_compiled(c) and c not in _BUILTIN for c in others)
+        compiled = any(is_compiled(c) and c not in _BUILTIN for c in others)
         defined = {name for c in notebook for name in vars(c)}
         # Looked up without asking the class, which may make up an answer (mock). A class that defines only __eq__
         # has None there: nothing to call.
@@ -84,7 +84,7 @@ class Shape:
         )
 
 
-def _is_compiled(cls: type) -> bool:
+def is_compiled(cls: type) -> bool:
     """Compiled code can make its classes at run time too, as pybind11 does. Such a class has a compiled ``__new__`` of its own."""
     make = vars(cls).get("__new__")
     return not cls.__flags__ & 1 << 9 or (type(make) is types.BuiltinFunctionType and make.__self__ is cls)

@@ -9,7 +9,7 @@ from typing import Any
 
 from nbos_kernel.internal.objects import by_class
 from nbos_kernel.internal.objects.catalog import Trait, libraries_with
-from nbos_kernel.kinds.instances import Shape
+from nbos_kernel.kinds.instances import Shape, is_compiled
 from nbos_kernel.objects import libraries
 from nbos_kernel.objects.classify import is_notebook_class
 from nbos_kernel.objects.kind import known
@@ -36,8 +36,12 @@ def of(cls: Any) -> Trust:
         return Trust.VALUE
     if teacher != f"nbos_kernel.kinds.{package_of(cls)}" and not issubclass(cls, type) and _has_foreign_hooks(cls):
         return Trust.VALUE
-    packages = {package_of(base) for base in cls.__mro__ if not is_notebook_class(base)}
-    return Trust.ALWAYS if packages <= _AUDITED and packages <= libraries.KNOWN else Trust.CLASS
+    foreign = [base for base in cls.__mro__ if not is_notebook_class(base)]
+    packages = set(map(package_of, foreign))
+    # The kind of one base knows nothing of the fields that a second, compiled one has.
+    compiled = (it for it in foreign if is_compiled(it) and package_of(it) != "builtins")
+    is_mixed = teacher and is_notebook_class(cls) and any(not issubclass(foreign[-2], it) for it in compiled)
+    return Trust.ALWAYS if packages <= _AUDITED and packages <= libraries.KNOWN and not is_mixed else Trust.CLASS
 
 
 def package_of(cls: type) -> str:

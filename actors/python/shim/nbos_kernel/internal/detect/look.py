@@ -527,7 +527,7 @@ class Look:
         """A placeholder for each variable of a group that cannot be replicated as it is."""
         session, made = self._session, []
         for name in group.names:
-            payload = session.codec.dump({name: stand_in(values[name], name, why)}, Facts())
+            payload = session.codec.dump_stand_in(name, values[name], why)
             pinned = Group(name, (name,), Facts(), payload.fingerprint())
             pinned.pins = list(payload.pins.values())
             pinned.pinned_names = [(name, pin) for pin in pinned.pins]

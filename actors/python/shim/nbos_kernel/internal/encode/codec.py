@@ -9,6 +9,7 @@ import struct
 import sys
 import threading
 from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
@@ -173,6 +174,12 @@ class Codec:
             context.memo = pickler.memo
         length = sum(memoryview(part).nbytes for part in skeletons)
         return Payload([SKELETON_LENGTH.pack(length), *skeletons, *sink.parts], sink.buffers, pins | pickler.pins)
+
+    def dump_stand_in(self, name: str, value: Any, why: str) -> Payload:
+        """The last resort for a variable. The recipe of a placeholder may be what cannot be pickled."""
+        with suppress(Exception):
+            return self.dump({name: stand_in(value, name, why)}, Facts())
+        return self.dump({name: Placeholder(BOOK.pin(value, name, why))}, Facts())
 
     def dump_isolated(self, values: dict[str, Any], facts: Facts, context: Context | None) -> Payload:
         """As `dump`, but a member that cannot be pickled even with its leaves replaced becomes a

@@ -7,9 +7,11 @@ import datetime
 import decimal
 import enum
 from collections.abc import Container
+from contextlib import suppress
 from types import FunctionType
 from typing import Any
 
+from nbos_kernel.internal.kinds import hook_calls
 from nbos_kernel.internal.objects import by_class, layouts
 from nbos_kernel.kinds import instances, pickle_hooks
 from nbos_kernel.objects import rebuild
@@ -23,7 +25,7 @@ from nbos_kernel.settings.modules import is_made_here
 
 # Code with one of these names can set an attribute, or leave it out of a pickle, by a text.
 _BY_TEXT = frozenset({"setattr", "__setattr__", "__dict__", "vars", "__getstate__"})
-_VALUES = (datetime.datetime, datetime.date, datetime.time, datetime.timedelta, decimal.Decimal)
+VALUES = (datetime.datetime, datetime.date, datetime.time, datetime.timedelta, decimal.Decimal)
 
 
 def of(obj: Any, but: Container[str] = ()) -> dict[str, Any]:
@@ -100,7 +102,7 @@ def compiled_base(cls: Any) -> type | None:
 @by_class.cached
 def value_base(cls: Any) -> Any:
     """The base of a class of Python that is a date, a time or a decimal, and has pickle hooks of its own. None for other classes."""
-    base = next((it for it in _VALUES if issubclass(cls, it)), None)
+    base = next((it for it in VALUES if issubclass(cls, it)), None)
     has_hooks = base and any(type(vars(it).get(name)) is FunctionType for it in cls.__mro__ for name in pickle_hooks.HOOKS)
     return base if base and has_hooks and not layouts.adds_fields(cls, base) else None
 
@@ -108,19 +110,21 @@ def value_base(cls: Any) -> Any:
 def as_value(obj: Any) -> Any:
     """The reduce value that asks only the `value_base`, because a derived hook may forget a field such as ``fold``.
 
-    None if the object shows a reason for its hook.
+    None if the object shows a reason for its hook. A function or a ``__new__`` of its own may find an existing object.
     """
     cls: Any = type(obj)
-    attributes = instances.all_attributes(obj)
+    base, attributes = value_base(cls), instances.all_attributes(obj)
     is_plain = all(is_value(type(it)) and not pickle_hooks.is_derived(name) for name, it in attributes.items())
-    if not is_plain or defines(cls, "__del__") or instances.shares_attributes(obj):
+    if not is_plain or cls.__new__ is not base.__new__ or defines(cls, "__del__") or instances.shares_attributes(obj):
         return None
-    return with_these((instances.of_base, (cls, value_base(cls), True, *value_of(obj))), attributes)
+    with suppress(Exception):  # the pickler deals with the errors of a hook
+        if cls not in copyreg.dispatch_table and hook_calls.reduce_value(obj)[0] in (cls, *pickle_hooks.BARE):
+            return with_these((instances.of_base, (cls, base, True, *value_of(obj, base))), attributes)
+    return None
 
 
-def value_of(obj: Any) -> tuple[Any, ...]:
-    """The arguments with which its `value_base` makes it."""
-    base = value_base(type(obj))
+def value_of(obj: Any, base: Any) -> tuple[Any, ...]:
+    """The arguments with which one of `VALUES` makes it."""
     return tuple((base.__reduce_ex__(obj, 5) if "__reduce_ex__" in vars(base) else base.__reduce__(obj))[1])
 
 
