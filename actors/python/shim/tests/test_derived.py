@@ -110,6 +110,22 @@ for base, value in bases.items():
     check_beside_plain([IMPORTS, making, "assert len(x) > 9", CRASH, show, MOVE, show])
 
 
+def test_the_content_of_a_member_is_read_without_its_methods_and_follows_each_change():
+    making = """
+import enum, typing
+class Pair(typing.NamedTuple): size: int; rows: list
+class Pairs(Pair, enum.Enum): A = 1, [2]
+class Rows(list, enum.Enum):
+    A = [1, 2]
+    def __iter__(self): return iter([9])
+class Name(np.str_, enum.Enum): A = 'ab'
+def first(it=Pairs.A): return it
+x, table = Pairs.A, {'a': [Pairs.A]}
+"""
+    show = "x.rows.append(1); x.rows, x is Pairs.A is first() is table['a'][0], len(Rows.A), Name.A + 'c'"
+    check_beside_plain([IMPORTS, making, MOVE, show, MOVE, show, MOVE, show, CRASH, show])
+
+
 def test_a_member_that_its_enumeration_has_made_later_keeps_its_attributes():
     making = """
 import enum

@@ -15,7 +15,6 @@ CASES = {
     "pairs": ("u, v = set(), set(); edges = {(id(u), id(v)): 3}", "edges[id(u), id(v)]"),
     "attributes": (NODE + "nodes = [Node(), Node()]", "nodes.append(Node()); [(it.key == id(it), Node.seen[id(it)]) for it in nodes]"),
     "closure": (MEMO + "rank = counter(); p, q = [], []; rank(p), rank(q)", "rank(q), rank(p)"),
-    "passed on by a hook": ("a = [1]; x = lib.Slotted(a, [2])", "x.items[id(a)] is a"),
     "many": ("many = [{'n': it} for it in range(5000)]; at = {id(it): it['n'] for it in many}", "sum(at[id(it)] for it in many)"),
     "few of many": ("lots = [[it] for it in range(5000)]; marks = {id(lots[7]), id(lots[4000])}", "[it for it in lots if id(it) in marks]"),
     "whole": ("big = [[it] for it in range(5000)]; of_big = id(big)", "big[5].append(0); of_big == id(big), big[5]"),

@@ -32,6 +32,7 @@ from nbos_kernel.objects.classify import ATOMS, covers_attributes, defines, is_a
 from nbos_kernel.objects.codes import SOURCES
 from nbos_kernel.objects.kind import Found, Kind, Sharing, full_name
 from nbos_kernel.objects.libraries import library_of
+from nbos_kernel.settings import holders
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -52,7 +53,6 @@ if sys.version_info >= (3, 14):
 _BUILTIN = type(object.__new__)
 # What ctypes wants to know of a class when it is made.
 _LAYOUT = ("_pack_", "_anonymous_", "_fields_", "_flags_", "_restype_", "_argtypes_", "_type_", "_length_")
-_MUTABLE = (list, dict, set, bytearray, collections.OrderedDict, collections.defaultdict, collections.deque)
 
 Skeleton = tuple[str, Any, str, tuple[Any, ...], dict[str, Any]]
 
@@ -382,14 +382,11 @@ def _content(member: Any, base: Any) -> tuple[Any, ...]:
     """The arguments with which the compiled class that the member is mixed with makes it."""
     if base is object:
         return ()
-    if base is collections.defaultdict:
-        return member.default_factory, dict(member)
-    if base is collections.deque:
-        return list(member), member.maxlen
-    if base in _MUTABLE or base is frozenset:
-        return (base(member),)
-    if "__getnewargs__" in vars(base):
-        return tuple(base.__getnewargs__(member))
+    if base in instances.CONTENT:
+        content = instances.CONTENT[base](member)
+        return content[::-1] if base is collections.deque else content if base is collections.defaultdict else (content,)
+    if (builtin := next((it for it in base.__mro__ if it in instances.IMMUTABLE), None)) is not None:
+        return (instances.IMMUTABLE[builtin](member),)
     return additions.value_of(member, base) if base in additions.VALUES else (member._value_,)
 
 
@@ -405,11 +402,11 @@ def combination(cls: Any, value: Any) -> Any:
 
 @stored("classes.own_member")
 def own_member(cls: Any, name: str, base: Any, arguments: tuple[Any, ...]) -> Any:
-    """A member that comes with its class: the one we have, else a new one."""
+    """A member that comes with its class: the one we have, else a new one. An old tuple would keep its old lists."""
     member = vars(cls).get("_member_map_", {}).get(name)
-    if member is None:
+    if member is None or (base is tuple and not holders.is_fixed(arguments)):
         member = base.__new__(cls, *arguments)
-    if base in _MUTABLE:
+    if base in instances.CONTENT:
         base.clear(member)
         base.__init__(member, *arguments)
     return member

@@ -25,7 +25,7 @@ _HOOKS = ("__reduce__", "__reduce_ex__", "__getstate__", "__setstate__", "__getn
 # Where the notebook defines one of these, making an instance the usual way would run it.
 _INTERCEPTORS = ("__new__", "__setattr__", "__getattr__", "__getattribute__", "__hash__", *_HOOKS)
 
-_IMMUTABLE: dict[type, Callable[[Any], Any]] = {
+IMMUTABLE: dict[type, Callable[[Any], Any]] = {
     int: int.__int__,
     float: float.__float__,
     str: str.__str__,
@@ -34,7 +34,7 @@ _IMMUTABLE: dict[type, Callable[[Any], Any]] = {
     tuple: lambda it: tuple.__getitem__(it, slice(None)),
     frozenset: lambda it: frozenset(frozenset.__iter__(it)),
 }
-_CONTENT: dict[type, Callable[[Any], Any]] = {
+CONTENT: dict[type, Callable[[Any], Any]] = {
     collections.OrderedDict: lambda it: list(collections.OrderedDict.items(it)),
     collections.defaultdict: lambda it: (it.default_factory, _entries(it)),
     dict: lambda it: _entries(it),
@@ -43,7 +43,7 @@ _CONTENT: dict[type, Callable[[Any], Any]] = {
     collections.deque: lambda it: (collections.deque.maxlen.__get__(it), list(collections.deque.__iter__(it))),
     bytearray: lambda it: bytes(memoryview(it)),
 }
-_BUILTIN = (*_IMMUTABLE, *_CONTENT, object)
+_BUILTIN = (*IMMUTABLE, *CONTENT, object)
 # Sets the class of an object whose own class answers for it.
 _CLASS: Any = vars(object)["__class__"]
 real_attributes = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.py_object, ctypes.c_void_p)(("PyObject_GenericGetDict", ctypes.pythonapi))
@@ -157,8 +157,8 @@ def reduce(obj: Any, shape: Shape, shared: bool) -> Any:
     if shape.hooks and any(map(stays, (*(attributes or {}).values(), *slots.values()))):
         return NotImplemented
     base = shape.base
-    arguments = (_IMMUTABLE[base](obj),) if base in _IMMUTABLE else ()
-    content = _CONTENT[base](obj) if base in _CONTENT else None
+    arguments = (IMMUTABLE[base](obj),) if base in IMMUTABLE else ()
+    content = CONTENT[base](obj) if base in CONTENT else None
     made: tuple[Any, ...] = (instance, (cls, base, *arguments))
     if shape.early:
         early = {name: value for name, value in (attributes or {}).items() if _is_simple(value)}

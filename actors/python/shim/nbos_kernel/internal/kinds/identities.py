@@ -146,11 +146,8 @@ def _owners_of_tables(value: Any) -> list[Any]:
         if len(work) < _NEAREST and (cls in _HOLDERS or module_name(cls) == "__main__" or _plain_library(cls)):
             owner = it if _plain_library(cls) else owner
             work += [(part, owner) for part in first_parts(it) if type(part) not in ATOMS and not is_a(part, type)]
-    near = (
-        [*(it for it, _ in work), *(part for it, key, _ in tables for part in pickle_hooks.contents(dict.get(it, key), 1))]
-        if tables
-        else []
-    )
+    values = (part for it, key, _ in tables for part in pickle_hooks.contents(dict.get(it, key), 1))
+    near = [*(it for it, _ in work), *values] if tables else []
     addresses = {id(weakref.ref.__call__(it) if is_a(it, weakref.ref) else it) for it in near}
     return [owner for it, key, owner in tables if key in addresses and not _is_renewed(owner, it, key)]
 
