@@ -141,6 +141,29 @@ x = Code(9); x.seen = [3]
     check_beside_plain([making, CRASH, show, MOVE, show, MOVE, show])
 
 
+def test_a_load_does_not_ask_an_enumeration_for_a_missing_member():
+    making = """
+import enum
+class Code(enum.Enum):
+    OTHER = 0
+    @classmethod
+    def _missing_(cls, value):
+        if not is_open: return cls.OTHER
+        made = object.__new__(cls); made._name_, made._value_ = f'CODE_{value}', value
+        return cls._value2member_map_.setdefault(value, made)
+class Mode(enum.Flag): READ = 1; WRITE = 2
+is_open = True; x = Code(7); is_open = False
+both = Mode.READ | Mode.WRITE; both.label = 'both'
+"""
+    show = "x, Code.OTHER, Code(7) is x, both.label, both is Mode(3)"
+    check_beside_plain([making, MOVE, show, MOVE, show, CRASH, show])
+
+
+def test_a_text_of_numpy_is_read_without_its_methods():
+    making = "class Own(np.bytes_):\n    def __bytes__(self): return b'no'\n    def __str__(self): return 'no'\nx = Own(b'ab')"
+    check_beside_plain([IMPORTS, making, CRASH, "bytes.__repr__(x)"])
+
+
 UNMADE = "import enum, itertools\nclass Own(itertools.count, enum.Enum): A = 1\nx = Own.A"
 
 
@@ -156,6 +179,8 @@ def test_a_cell_that_reaches_it_after_a_crash_gets_its_reply():
         session.run(UNMADE)
         session.crash()
         assert session.run("x is Own.A") == "True"
+        # The capture of the class fails now, and so does that of the placeholder's recipe.
+        assert session.run("Own._value2member_map_ = None; x is Own.A") == "True"
         assert "x" in session.pinned()
 
 

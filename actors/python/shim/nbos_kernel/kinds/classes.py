@@ -112,9 +112,7 @@ def state(cls: Any) -> list[tuple[Any, ...]]:
     attributes = {name: value for name, value in _attributes(cls).items() if not _is_made(name, value, cls)}
     if isinstance(cls, enum.EnumMeta):
         by_value = attributes.get("_value2member_map_", {})
-        known = attributes.get("_member_map_", {})
-        # Combinations of flags are made again when they are asked for.
-        attributes["_value2member_map_"] = {v: m for v, m in by_value.items() if getattr(m, "_name_", None) in known}
+        attributes["_value2member_map_"] = {v: m for v, m in by_value.items() if not _is_combination(m)}
     methods = {name: value for name, value in attributes.items() if isinstance(value, METHODS)}
     rest = {name: value for name, value in attributes.items() if name not in methods}
     if type(slots := vars(cls).get("__slots__")) in (tuple, list, dict, set, frozenset) and slots != _first_slots(cls):
@@ -367,15 +365,20 @@ class EnumMember(Kind):
         if not is_notebook_class(cls):
             return pickler.ordinary(member)
         name = member._name_
-        if name not in cls._member_map_:
-            # `_missing_` may have made it, and given it attributes.
-            return combination, (cls, member._value_), None if is_a(member, enum.Flag) else dict(member.__dict__), None, None, set_member
-        if cls not in pickler.classes:
+        if _is_combination(member):
+            return combination, (cls, member._value_)
+        if cls not in pickler.classes and name in cls._member_map_:
             return member_of, (cls, name)
         base = next(it for it in cls._member_type_.__mro__ if instances.is_compiled(it))
         reduced = own_member, (cls, name, base, _content(member, base)), dict(member.__dict__), None, None, set_member
         slots = instances.slots_of_class(cls)
         return additions.with_these(reduced, {name: it for name, it in instances.all_attributes(member).items() if name in slots})
+
+
+def _is_combination(member: Any) -> bool:
+    """Such flags are made again when they are asked for. Any other member travels, also one that ``_missing_`` has made."""
+    cls: Any = type(member)
+    return issubclass(cls, enum.Flag) and member._name_ not in cls._member_map_ and all(it[0] == it[-1] == "_" for it in vars(member))
 
 
 def _content(member: Any, base: Any) -> tuple[Any, ...]:

@@ -168,7 +168,9 @@ class Scalar(Kind):
         if not is_notebook_class(cls):
             return pickler.ordinary(number)
         base = next(c for c in cls.__mro__ if issubclass(c, numpy.generic) and not is_notebook_class(c))
-        plain = str.__str__(number) if isinstance(number, str) else numpy.asarray(number)[()]  # numpy would ask its `__str__`
+        # numpy would call the methods of a derived text.
+        text = next((it for it in (str, bytes) if issubclass(cls, it)), None)
+        plain = instances.IMMUTABLE[text](number) if text else numpy.asarray(number)[()]
         return instances.instance, (cls, base, plain), (instances.attributes_of(number) or None, None), None, None, instances.set_of_base
 
     def digest(self, value: Any) -> Found:
