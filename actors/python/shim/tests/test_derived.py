@@ -126,21 +126,6 @@ x, table = Pairs.A, {'a': [Pairs.A]}
     check_beside_plain([IMPORTS, making, MOVE, show, MOVE, show, MOVE, show, CRASH, show])
 
 
-def test_a_member_that_its_enumeration_has_made_later_keeps_its_attributes():
-    making = """
-import enum
-class Code(enum.Enum):
-    KNOWN = 1
-    @classmethod
-    def _missing_(cls, value):
-        made = object.__new__(cls); made._name_, made._value_ = f'CODE_{value}', value
-        return cls._value2member_map_.setdefault(value, made)
-x = Code(9); x.seen = [3]
-"""
-    show = "x.seen.append(1); x, x is Code(9), x.seen"
-    check_beside_plain([making, CRASH, show, MOVE, show, MOVE, show])
-
-
 def test_a_load_does_not_ask_an_enumeration_for_a_missing_member():
     making = """
 import enum
@@ -152,11 +137,18 @@ class Code(enum.Enum):
         made = object.__new__(cls); made._name_, made._value_ = f'CODE_{value}', value
         return cls._value2member_map_.setdefault(value, made)
 class Mode(enum.Flag): READ = 1; WRITE = 2
-is_open = True; x = Code(7); is_open = False
+class Kind(str, enum.Enum):
+    UNKNOWN = '?'
+    @classmethod
+    def _missing_(cls, value):
+        made = str.__new__(cls, value); made._name_, made._value_ = 'UNKNOWN', value
+        return made
+is_open = True; x = Code(7); x.seen = [3]; is_open = False; kind = Kind('new')
+Mode._value2member_map_['rw'] = Mode.READ | Mode.WRITE; Mode.NONE = Mode(0)
 both = Mode.READ | Mode.WRITE; both.label = 'both'
 """
-    show = "x, Code.OTHER, Code(7) is x, both.label, both is Mode(3)"
-    check_beside_plain([making, MOVE, show, MOVE, show, CRASH, show])
+    show = "x.seen.append(1); x, x.seen, Code.OTHER, Code(7) is x, both.label, both is Mode(3) is Mode('rw'), Mode.NONE, kind"
+    check_beside_plain([making, CRASH, show, MOVE, show, MOVE, show, CRASH, show])
 
 
 def test_a_text_of_numpy_is_read_without_its_methods():
@@ -180,7 +172,7 @@ def test_a_cell_that_reaches_it_after_a_crash_gets_its_reply():
         session.crash()
         assert session.run("x is Own.A") == "True"
         # The capture of the class fails now, and so does that of the placeholder's recipe.
-        assert session.run("Own._value2member_map_ = None; x is Own.A") == "True"
+        assert session.run("Own.__slots__ = 5; x is Own.A") == "True"
         assert "x" in session.pinned()
 
 

@@ -110,9 +110,6 @@ def state(cls: Any) -> list[tuple[Any, ...]]:
     """What the class's dictionary holds beyond what making the class puts there, in the two steps."""
     tracker_id = identity(cls)
     attributes = {name: value for name, value in _attributes(cls).items() if not _is_made(name, value, cls)}
-    if isinstance(cls, enum.EnumMeta):
-        by_value = attributes.get("_value2member_map_", {})
-        attributes["_value2member_map_"] = {v: m for v, m in by_value.items() if not _is_combination(m)}
     methods = {name: value for name, value in attributes.items() if isinstance(value, METHODS)}
     rest = {name: value for name, value in attributes.items() if name not in methods}
     if type(slots := vars(cls).get("__slots__")) in (tuple, list, dict, set, frozenset) and slots != _first_slots(cls):
@@ -364,21 +361,14 @@ class EnumMember(Kind):
         cls = type(member)
         if not is_notebook_class(cls):
             return pickler.ordinary(member)
-        name = member._name_
-        if _is_combination(member):
-            return combination, (cls, member._value_)
-        if cls not in pickler.classes and name in cls._member_map_:
+        # A combination of flags, and a member that `_missing_` has made, are found under no name.
+        name = member._name_ if cls._member_map_.get(member._name_) is member else None
+        if cls not in pickler.classes and name is not None:
             return member_of, (cls, name)
         base = next(it for it in cls._member_type_.__mro__ if instances.is_compiled(it))
         reduced = own_member, (cls, name, base, _content(member, base)), dict(member.__dict__), None, None, set_member
         slots = instances.slots_of_class(cls)
         return additions.with_these(reduced, {name: it for name, it in instances.all_attributes(member).items() if name in slots})
-
-
-def _is_combination(member: Any) -> bool:
-    """Such flags are made again when they are asked for. Any other member travels, also one that ``_missing_`` has made."""
-    cls: Any = type(member)
-    return issubclass(cls, enum.Flag) and member._name_ not in cls._member_map_ and all(it[0] == it[-1] == "_" for it in vars(member))
 
 
 def _content(member: Any, base: Any) -> tuple[Any, ...]:
@@ -400,11 +390,12 @@ def member_of(cls: Any, name: str) -> Any:
 
 @stored("classes.combination")
 def combination(cls: Any, value: Any) -> Any:
+    """The pickles of earlier releases call this."""
     return cls(value)
 
 
 @stored("classes.own_member")
-def own_member(cls: Any, name: str, base: Any, arguments: tuple[Any, ...]) -> Any:
+def own_member(cls: Any, name: str | None, base: Any, arguments: tuple[Any, ...]) -> Any:
     """A member that comes with its class: the one we have, else a new one. An old tuple would keep its old lists."""
     member = vars(cls).get("_member_map_", {}).get(name)
     if member is None or (base is tuple and not holders.is_fixed(arguments)):
