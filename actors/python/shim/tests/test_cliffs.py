@@ -114,9 +114,9 @@ CASES = {
         "N.by_n[6].n, N.last is N.all[-1], x[0] is N.all[0], len(N.all), [it for it in vars(N) if it[0] != '_']",
     ),
     "thousands of outside objects that lead back": (
-        "x = [[n] for n in range(40_000)]; x += map(KeyError, x[:1200])",
+        "x = [[n] for n in range(40_000)]; x += map(staticmethod, x[:1200])",
         "x[3].append(1)",
-        "x[40_003], x[-1].args[0] is x[1199]",
+        "x[40_003].__func__, x[-1].__func__ is x[1199]",
     ),
     "weak references to parents": (
         "import weakref\nclass N: pass\nx = [N() for _ in range(9000)]\nfor n, it in enumerate(x): it.up = weakref.ref(x[n // 2])",
@@ -140,7 +140,7 @@ CASES = {
     ),
     "dates": (
         "import datetime as d; x = [[d.date.fromordinal(n + 1), d.datetime(2020, 1, 1, microsecond=n)] for n in range(9000)]\n"
-        "x += map(KeyError, range(1200))",
+        "x += map(staticmethod, range(1200))",
         "for _ in range(2): x[3][0] += d.timedelta(1)",
         "x[:5]",
     ),
@@ -160,6 +160,33 @@ CASES = {
         "f = list(x); results = [it.result() for it in f[1:]]; f += Future(), Future(); f[-1].cancel(); f[2].note = 1; del p",
         "results[0].append(1); f[3].add_done_callback(results.append); f[-2].done() or f[-2].set_result(4)",
         "f[1].result(), f[0].exception(), f[-2].result(), f[-1].cancelled(), f[2].note, x[results[-1]], len(wait(x).done)",
+    ),
+    "errors with their tracebacks": (
+        "import json, traceback\nclass E(OSError): __slots__ = 'own',\nx = []\nfor n in range(3000):\n  try:\n"
+        "    try: json.loads('{' * n if n < 9 else '')\n    except ValueError as e: raise E(n, 'a', 'b') from (e if n % 2 else None)\n"
+        "  except E as e: x.append((n, e))\ne = x[3][1]; e.back = x; x[4][1].own = e; table = vars(e)",
+        "table[f'n{len(table)}'] = 1; x[5][1].args += (1,); x[6][1].__suppress_context__ ^= True; x[7][1].errno += 1\n"
+        "x[8][1].__traceback__ = x[8][1].__context__.__traceback__.tb_next",
+        "[''.join(traceback.format_exception(it)).count('File') for _, it in x[:9]], x[:9], list(table), vars(e) is table, "
+        "e.back is x, x[4][1].own is e, x[7][1].errno, e.filename, e.filename2, e.__cause__.pos",
+    ),
+    "errors in a long chain and in a cycle": (
+        "x = [KeyError([n]) for n in range(5000)]\nfor a, b in zip(x, [*x[1:50], x[0]]): a.__context__ = b\n"
+        "for a, b in zip(x[50:], x[51:99]): a.__cause__ = b",
+        "x[200].args[0].append(1); x[300].__context__ = x[300]; x[301] = StopIteration(x[302])\n"
+        "x[303] = UnicodeDecodeError('a', b'', 1, 2, '')",
+        "x[200], x[49].__context__ is x[0], x[60].__cause__ is x[61], x[300].__context__ is x[300], x[301].value is x[302], x[303].end",
+    ),
+    "partial functions": (
+        "from functools import partial\ndef f(*a, **k): return a, k\nx = [partial(f, [n], k=[n]) for n in range(5000)]\n"
+        "own = x[2].keywords",
+        "own[f'k{len(own)}'] = 1; x[3].args[0].append(1); x[4].note = 1; x[5] = partial(x[6], 1); x[7].keywords['back'] = x[7]",
+        "[it() for it in x[:7]], x[4].note, partial(x[8]).func is f, x[7]()[1]['back'] is x[7]",
+    ),
+    "a tree of syntax": (
+        "import ast; x = ast.parse('a = f(b + 1, c=[2])\\n' * 1000); first = x.body[0]\nfor it in x.body: it.value.up = it",
+        "first.targets[0].id += 'a'; x.body.append(x.body.pop(1)); x.body[2].value.args[0].right = ast.Constant(len(ast.unparse(first)))",
+        "list(map(ast.unparse, x.body[:4])), x.body[-1].lineno, first.value.up is x.body[0]",
     ),
     "records of compiled code": (
         "import os, time, sys; x = [(time.gmtime(n), os.stat(os.__file__)) for n in range(3000)] + [sys.version_info, sys.flags]",

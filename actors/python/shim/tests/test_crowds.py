@@ -46,6 +46,11 @@ PASSING = {
         "x[1, 1] += 1; x.total += 1",
         "x.most_common(2), x.total, type(x)",
     ),
+    "a slot behind an attribute of the class": (
+        "class Base: __slots__ = 'n', 'unit'\nclass Item(Base):\n    unit = 'm'\n    def __init__(self, n): self.n = [n]",
+        "x[3].n.append(1); x[4].unit = 'km'",
+        "x[3].n, x[3].unit, x[4].unit",
+    ),
     "a state": (STATE.replace("LOADING", "pass"), "x[3].more[len(x[3].more)] = x", "list(x[3].more), x[3].more[0] is x"),
 }
 CODED = """

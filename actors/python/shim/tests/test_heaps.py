@@ -105,7 +105,7 @@ HARD = {
     "an equal object of another variable": ("a = [[1] for _ in range(2000)]; b = [1]", "a[5] = b", "a[5] is b"),
     "two heaps meet": ("a = [[1] for _ in range(2000)]; b = [[1] for _ in range(2000)]", "a[5] = b[6]", "a[5] is b[6]"),
     "an alias in a class": ("a = [[i] for i in range(2000)]\nclass K: pass", "K.row = a[3]", "K.row is a[3]"),
-    "a way back into the heap": ("import functools; a = [[i] for i in range(2000)]", "a[1] = functools.partial(len, a)", "a[1]() == 2000"),
+    "a way back into the heap": ("a = [[i] for i in range(2000)]", "a[1] = staticmethod(a.__len__)", "a[1]() == 2000"),
     "keys that hash their content": (
         "import dataclasses\n@dataclasses.dataclass(frozen=True)\nclass K:\n    n: int\na = [K(i) for i in range(2000)]",
         "b = {(it,): it.n for it in a}",
@@ -145,7 +145,7 @@ HARD = {
         "a[9]() == 2",
     ),
     "sealed: an alias of a segment's item": (
-        "import functools; a = [[i] for i in range(20_000)]; a[1] = functools.partial(len, a)",
+        "a = [[i] for i in range(20_000)]; a[1] = staticmethod(a)",
         "b = a[7000]",
         "b is a[7000]",
     ),
@@ -259,7 +259,14 @@ def test_records_with_rarer_values_are_scanned(session: Watched, value: str) -> 
     assert fails(session, [f"repr(first) == repr([{value}])", f"type(first[0]) is type({value})", "first is rows[n]"]) == "[]"
 
 
-@pytest.mark.parametrize("holder", ["functools.partial(len, options)", "KeyError(options)", "(lambda it: lambda: it)(options)"])
+HOLDERS = [
+    "functools.wraps(len)(functools.partial(len, options))",
+    "type('Unhashable', (KeyError,), {'__hash__': None})(options)",
+    "(lambda it: lambda: it)(options)",
+]
+
+
+@pytest.mark.parametrize("holder", HOLDERS)
 def test_an_outside_object_may_share_a_few_objects_with_the_heap(session: Watched, holder: str) -> None:
     session.run(f"import functools; options = {{'a': [1]}}; rows = [[n, options] for n in range(9000)] + [{holder}]")
     session.reads("first = rows[7]; options['a'].append(2)")

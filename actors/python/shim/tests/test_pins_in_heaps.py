@@ -132,7 +132,7 @@ HOLDERS = [
     "np.fromiter(([n] for n in range(1500)), object)",
     "[[n] for n in range(9)]",
 ]
-ITEMS = ["hashlib.md5()", "KeyError(hashlib.md5())", "{0}", "{0}[{1}]", "KeyError({0}[{1}])", "None"]
+ITEMS = ["hashlib.md5()", "KeyError(hashlib.md5())", "{0}", "{0}[{1}]", "staticmethod({0}[{1}])", "None"]
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(it, marks=pytest.mark.heavy) for it in range(1, 5))])

@@ -5,15 +5,15 @@ from __future__ import annotations
 import builtins
 from collections.abc import Iterable
 from contextlib import suppress
+from itertools import chain
 from types import BuiltinFunctionType, GetSetDescriptorType, MemberDescriptorType
 from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.internal.objects import by_class
 from nbos_kernel.internal.objects.by_class import module_name
-from nbos_kernel.internal.objects.layouts import adds_fields
+from nbos_kernel.internal.objects.layouts import Described, Describer, adds_fields
 from nbos_kernel.kinds.instances import attributes_of, slots_of
-from nbos_kernel.objects.classify import is_a
-from nbos_kernel.objects.kind import Kind
+from nbos_kernel.objects.classify import defines, is_a
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -24,9 +24,12 @@ _GROUP: Any = getattr(builtins, "BaseExceptionGroup", ())
 # A new cause also suppresses the context, so the order counts.
 _NAMES = {"args": "args", "cause": "__cause__", "context": "__context__", "suppress": "__suppress_context__", "traceback": "__traceback__"}
 _COMMON = {key: vars(BaseException)[name] for key, name in _NAMES.items()}
+_READERS = [it.__get__ for it in _COMMON.values()]
+# The scanner refuses a whole heap for deeply nested descriptions, so an error with more causes than these is an outside object.
+_CAUSES = 8
 
 
-class Error(Kind):
+class Error(Described):
     types = (BaseException,)
 
     def children(self, error: Any) -> Iterable[Any]:
@@ -43,6 +46,27 @@ class Error(Kind):
             return *reduced[:2], state, None, None, fill
         arguments = [state["fields"].pop(it) for it in ("message", "exceptions")] if is_a(error, _GROUP) else ()
         return make, (cls, *arguments), state, None, None, fill
+
+    def describer(self, cls: Any) -> Describer:
+        """A load makes the error before it fills its dictionary, which a hash or a destructor might need."""
+        is_odd = _has_hidden_state(cls) or issubclass(cls, _GROUP) or cls.__hash__ is not object.__hash__ or defines(cls, "__del__")
+        return None if is_odd else self.describe
+
+    def describe(self, error: Any) -> tuple[Any, ...]:
+        cls: Any = type(error)
+        common = [read(error) for read in _READERS]
+        if (attributes := attributes_of(error)) is None or not _has_few_causes(common[1:3]):
+            return ()
+        fields = chain.from_iterable(_fields(error).items()) if _members(cls) else ()
+        return b"", (described_error, cls, attributes, *common, *fields)
+
+
+def _has_few_causes(level: list[Any]) -> bool:
+    for _ in range(_CAUSES):
+        if not (errors := {id(it): it for it in level if it is not None}):
+            return True
+        level = [read(it) for it in errors.values() for read in _READERS[1:3]]
+    return False
 
 
 @by_class.cached
@@ -82,6 +106,15 @@ def make(cls: type[BaseException], *arguments: Any) -> BaseException:
     while type(vars(base).get("__new__")) is not BuiltinFunctionType:
         base = base.__base__  # the order of methods may lead to a base with another layout
     made: BaseException = base.__new__(cls, *arguments)
+    return made
+
+
+@stored("exceptions.described_error")
+def described_error(_memory: bytes, cls: Any, attributes: dict[str, Any], *parts: Any) -> BaseException:
+    """The parts of every exception are followed by the names and values of its fields."""
+    made, fields = make(cls), parts[len(_COMMON) :]
+    fill(made, dict(zip(_COMMON, parts), fields=dict(zip(fields[::2], fields[1::2])), dict={}))
+    vars(BaseException)["__dict__"].__set__(made, attributes)
     return made
 
 

@@ -18,7 +18,7 @@ from nbos_kernel.compat import cloudpickle
 from nbos_kernel.internal.kinds import hints, private_globals
 from nbos_kernel.internal.objects import exports
 from nbos_kernel.internal.objects.by_class import module_name
-from nbos_kernel.internal.objects.layouts import DESCRIBERS, Sort, likely_sort
+from nbos_kernel.internal.objects.layouts import DESCRIBERS, Described, Sort, likely_sort
 from nbos_kernel.kinds import instances
 from nbos_kernel.objects import codes, rebuild
 from nbos_kernel.objects.bytecode import code_names, code_variables
@@ -316,7 +316,7 @@ class Super(Kind):
         return super, (parts["__thisclass__"], *(() if parts["__self__"] is None else (parts["__self__"],)))
 
 
-class Partial(Kind):
+class Partial(Described):
     types = (functools.partial,)
     exact = True
 
@@ -326,8 +326,20 @@ class Partial(Kind):
         func, args, keywords, attributes = reduced[2]
         return (*reduced[:2], (func, args, keywords, None)) if not attributes else pickler.ordinary(made)
 
+    def describe(self, made: Any) -> tuple[Any, ...]:
+        *parts, attributes = made.__reduce__()[2]
+        return () if attributes is not None else (b"", (described_partial, *parts))
+
     def digest(self, made: Any) -> Found:
         return "partial", [(".func", made.func), (".args", made.args), (".keywords", made.keywords)]
+
+
+@stored("functions.described_partial")
+def described_partial(_memory: bytes, *parts: Any) -> Any:
+    """The constructor would copy the keywords, which the load fills later."""
+    made: Any = functools.partial(parts[0])
+    made.__setstate__((*parts, None))
+    return made
 
 
 class Cell(Kind):

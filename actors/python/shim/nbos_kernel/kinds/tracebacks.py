@@ -7,25 +7,32 @@ code object, with its instructions replaced and its table of positions kept. Wha
 from __future__ import annotations
 
 import dis
+import functools
 import sys
 import types
+import weakref
 from collections.abc import Generator, Iterable
+from itertools import chain
 from typing import TYPE_CHECKING, Any
 
+from nbos_kernel.internal.objects.layouts import Described
 from nbos_kernel.objects import bytecode, rebuild
 from nbos_kernel.objects.filling import FILLING
-from nbos_kernel.objects.kind import Kind
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
     from nbos_kernel.internal.encode.pickler import StatePickler
 
 _DEEPEST = 200  # a recursion error has a thousand frames of no interest; these are the outermost
+# The code that raises, the name of its module, the instruction and the line.
+Step = tuple[types.CodeType, str, int, int]
+# A loop may collect thousands of errors from the same few places. Each step lives as long as the code that it stands for.
+_STEPS: dict[tuple[Any, ...], tuple[Step, Any]] = {}
 # These generators of `_caller` are not in use.
 _CALLERS: list[Generator[types.TracebackType | None, Any, None]] = []
 
 
-class Traceback(Kind):
+class Traceback(Described):
     types = (types.TracebackType,)
 
     def children(self, traceback: Any) -> Iterable[Any]:
@@ -33,17 +40,22 @@ class Traceback(Kind):
         return ()
 
     def reduce(self, pickler: StatePickler, traceback: Any) -> Any:
-        """A loop may collect thousands of errors from the same few places."""
-        steps: list[Any] = []
-        step: Any = traceback
-        while step is not None and len(steps) < _DEEPEST:
-            code = step.tb_frame.f_code
-            place = str(step.tb_frame.f_globals.get("__name__")), step.tb_lasti, step.tb_lineno
-            if (key := (_stub, id(code), place)) not in pickler.made:
-                pickler.made[key] = (_stub(code, step.tb_lasti), *place), code
-            steps.append(pickler.made[key][0])
-            step = step.tb_next
-        return raised_again, (steps,)
+        return raised_again, (_steps(traceback),)
+
+    def describe(self, traceback: Any) -> tuple[Any, ...]:
+        return b"", (described_traceback, *chain.from_iterable(_steps(traceback)))
+
+
+def _steps(traceback: Any) -> list[Step]:
+    steps: list[Step] = []
+    while traceback is not None and len(steps) < _DEEPEST:
+        code = traceback.tb_frame.f_code
+        place = str(traceback.tb_frame.f_globals.get("__name__")), traceback.tb_lasti, traceback.tb_lineno
+        if (known := _STEPS.get(key := (id(code), place))) is None:
+            known = _STEPS[key] = (_stub(code, traceback.tb_lasti), *place), weakref.ref(code, functools.partial(_STEPS.pop, key))
+        steps.append(known[0])
+        traceback = traceback.tb_next
+    return steps
 
 
 def _stub(code: types.CodeType, at: int) -> types.CodeType:
@@ -75,14 +87,19 @@ def _stub(code: types.CodeType, at: int) -> types.CodeType:
 
 
 @stored("tracebacks.raised_again")
-def raised_again(steps: list[tuple[types.CodeType, str, int, int]]) -> types.TracebackType | None:
+def raised_again(steps: list[Step]) -> types.TracebackType | None:
     made: types.TracebackType | None = None
     for step in reversed(steps):
-        if (key := (_frame, id(step))) not in FILLING.made:
+        if (key := (_frame, id(step[0]), *step[1:])) not in FILLING.made:
             FILLING.made[key] = _frame(*step), step
         if (frame := FILLING.made[key][0]) is not None:
             made = types.TracebackType(made, frame, *step[2:])
     return made
+
+
+@stored("tracebacks.described_traceback")
+def described_traceback(_memory: bytes, *parts: Any) -> types.TracebackType | None:
+    return raised_again(list(zip(parts[::4], parts[1::4], parts[2::4], parts[3::4])))
 
 
 def _frame(code: types.CodeType, module: str, at: int, line: int) -> types.FrameType | None:

@@ -46,6 +46,7 @@ from nbos_kernel.kinds import (  # noqa: F401 - the same
     pickle_hooks,
     references,
     suspended,
+    syntax_trees,
     threads,
     tracebacks,
     unpicklable,

@@ -17,7 +17,7 @@ from typing import Any
 from nbos_kernel.internal.kinds import typed_views
 from nbos_kernel.internal.objects import by_class, layouts
 from nbos_kernel.kinds import pickle_hooks
-from nbos_kernel.objects.classify import ATOMS, is_a, referents
+from nbos_kernel.objects.classify import ATOMS, is_a, is_notebook_class, referents
 from nbos_kernel.objects.kind import Sharing, known
 from nbos_kernel.objects.libraries import library_of
 
@@ -42,6 +42,11 @@ def all_below(obj: Any) -> list[Any]:
     return found
 
 
+def suspect(cls: type) -> None:
+    """The walk asks all instances of this class from now on."""
+    _LEFT[cls] = None
+
+
 @by_class.cached
 def _can_conceal(cls: Any) -> bool:
     """Cython shows all references, and so does a class of the standard library that takes part in garbage collection."""
@@ -59,7 +64,7 @@ def _concealed(obj: Any, shown: list[Any]) -> tuple[list[Any], int]:
         return [], 0
     parts = [part for it in answer[1:3] for part in pickle_hooks.contents(it, _LEVELS)]
     size = sum(len(it) if type(it) in (bytes, str) else sys.getsizeof(it, 0) for it in parts)
-    explained = {id(obj), *map(id, shown), *map(id, gc.get_referents(*shown))}
+    explained = {id(obj), id(type(obj)), *map(id, shown), *map(id, gc.get_referents(*shown))}
     counts = Counter(map(id, parts))
     # Each appearance stands for one reference from the answer, and one from the list.
     held = [at for at in range(len(parts)) if _references(parts, at) - _OF_COUNT >= 2 * counts[id(parts[at])]]
@@ -68,7 +73,11 @@ def _concealed(obj: Any, shown: list[Any]) -> tuple[list[Any], int]:
 
 def _can_change(it: Any) -> bool:
     cls: Any = type(it)
-    if cls in ATOMS or cls in (tuple, frozenset) or is_a(it, type, ModuleType, BuiltinFunctionType):
+    if cls is tuple or cls is frozenset:
+        return any(map(_can_change, it))
+    if is_a(it, type):
+        return is_notebook_class(it)
+    if cls in ATOMS or is_a(it, ModuleType, BuiltinFunctionType):
         return False
     return known(cls).sharing is Sharing.OBJECT and not layouts.is_any_value(cls)
 

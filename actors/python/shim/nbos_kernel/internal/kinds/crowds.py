@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from types import BuiltinMethodType, CodeType, FunctionType, ModuleType
 from typing import Any
 
-from nbos_kernel.internal.kinds import hook_calls
+from nbos_kernel.internal.kinds import hook_calls, self_contained
 from nbos_kernel.internal.objects import layouts
 from nbos_kernel.internal.objects.heap import Scan
 from nbos_kernel.internal.objects.scanner import Refused
@@ -49,6 +49,9 @@ def trials(scan: Scan) -> Iterator[None]:
         # The frames of the walk would lie in a cycle, with the notebook's objects.
         untried.__traceback__ = None
         for sample in untried.args:
+            if self_contained.needs_trial(type(sample[0])):
+                self_contained.try_out(sample)
+                continue
             has_passed = False
             with suppress(Exception):  # code of the library
                 has_passed = _passes(sample)
@@ -57,7 +60,8 @@ def trials(scan: Scan) -> Iterator[None]:
 
 def find(walked: dict[type, list[Any]]) -> None:
     """Ends the scan if the walk has met a crowd of a new class. One long table or list costs as much, as the counts of a corpus do."""
-    if crowds := [it for cls, it in walked.items() if (len(it) >= MANY or _items(cls, it) >= _LONG) and layouts.needs_trial(cls)]:
+    many = {cls: it for cls, it in walked.items() if len(it) >= MANY or _items(cls, it) >= _LONG}
+    if crowds := [it for cls, it in many.items() if layouts.needs_trial(cls) or self_contained.needs_trial(cls)]:
         raise _Untried(*(it[:: len(it) // _SAMPLE or 1] for it in crowds))
 
 

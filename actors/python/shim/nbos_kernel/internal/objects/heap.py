@@ -282,6 +282,14 @@ class Heap:
         self._early: set[int] = set()
         self._most_early = min(max(MANY, nodes // 2), _MOST_EARLY)
 
+    def show_constants(self, walked: set[Any]) -> None:
+        """The next scan leaves out one constant of each class that needs the check, unless it is among the `walked` classes."""
+        hidden = {cls for cls, it in layouts.CONSTANTS.items() if it.needs_check} - walked
+        last = {type(it): it for unit in self.units if hidden and isinstance(unit, Unit) and unit.flags for it in unit.values}
+        if addresses := {id(last[cls]) for cls in last.keys() & hidden}:
+            self._scan.leave_out(addresses)
+            raise Refused
+
     def reference(self, obj: Any) -> Call | None:
         """For a node of this heap."""
         # Code and classes share tuples with the data. A copy does no harm: a node inside it is found in its turn.

@@ -63,6 +63,8 @@ class Constant(NamedTuple):
     column: Callable[[list[Any]], Any]
     # This takes the same, and gives a function that reads their flags.
     flags: Callable[[list[Any]], Callable[[], bytes]]
+    # Its library's hook makes the copies. One instance of each heap is then an outside object, by which the check knows of the class.
+    needs_check: bool = False
 
 
 CONSTANTS: dict[type, Constant] = {}
@@ -192,6 +194,8 @@ def _by_size(cls: Any) -> Layout:
         # A slot hides the one that a base has under the same name, also from pickle.
         base, slots = base.__base__, slots | own | slots
     slots |= _slots(base)
+    if library_of(cls) is not None:  # no assignment reaches a slot behind a plain attribute of its class
+        slots = {name: it for name, it in slots.items() if hasattr(type(_nearest(cls, name)), "__get__")}
     sort, atom = (Sort.INSTANCE, _SORTS[base]) if base in (str, int, float) else (_SORTS[base], Sort.OTHER)
     if sort < Sort.INSTANCE or cls.__itemsize__ != base.__itemsize__ or any(_nearest(cls, it) is not slots[it] for it in slots):
         return _OTHER

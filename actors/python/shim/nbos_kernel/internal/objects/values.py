@@ -79,6 +79,10 @@ def are_alike(values: list[Any]) -> bool:
     return not defines(cls, "tzinfo") or set(map(type, map(operator.attrgetter("tzinfo"), values))) <= _FIXED_ZONES
 
 
+def has_fixed_zone(value: Any) -> bool:
+    return type(getattr(value, "tzinfo", None)) in _FIXED_ZONES
+
+
 def at_once(values: list[Any]) -> bytes | None:
     """The pickle of values that are alike. The group's pickler would run Python code for each of them."""
     with suppress(pickle.PicklingError, TypeError):  # a patch may have taken the name of their class

@@ -32,6 +32,7 @@ def dump(
     payload = write() if scan is None else without_heap(scan) if was_unsent else None
     if scan is not None and payload is None:
         heap = context.heap = Heap(scan, facts.tokens, facts.entries, facts.nodes)
+        heap.show_constants(facts.types)
         heap.names = {pin.id: pin.name for it in old.values() for pin in it.pins}
         payload = write()
         if not heap.is_used():

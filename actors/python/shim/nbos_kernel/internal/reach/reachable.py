@@ -10,6 +10,7 @@ from typing import Any
 
 from nbos_kernel.internal.groups.facts import OwnRef
 from nbos_kernel.internal.groups.groups import Group
+from nbos_kernel.internal.kinds import self_contained
 from nbos_kernel.internal.objects import layouts, members, scanner
 from nbos_kernel.internal.session.session import Session
 from nbos_kernel.kinds import functions, pickle_hooks
@@ -50,6 +51,7 @@ def parts(session: Session, group: Group, named: list[Any], *, has_slow_hooks: b
     named += _own_references(group)
     for _ in range(_ROUNDS):
         roles = {id(cls): both[has_slow_hooks] for cls, both in list(_ROLES.items())}
+        roles |= {id(cls): roles[id(cls)] & ~int(Role.UNCLEAR) for cls in self_contained.passed() if id(cls) in roles}
         ways = list(roles), list(roles.values()), weakref.getweakrefcount, weakref.ref.__call__
         found, new = scanner.call(b"reachable", roots, named, group.facts.tokens, *ways)
         if not new:
