@@ -27,7 +27,7 @@ from nbos_kernel.internal.encode import overwrites
 from nbos_kernel.internal.groups.walk import Facts, Walker
 from nbos_kernel.internal.kinds import additions, c_libraries, dictionaries, interned, protocol, queues, stamps, tls, unhooked, unowned  # noqa: F401 - the same
 from nbos_kernel.internal.kinds.identities import IDENTITIES, identity_of
-from nbos_kernel.internal.objects import exports, folding, layouts, orders, scanner
+from nbos_kernel.internal.objects import exports, folding, layouts, orders, scanner, side_tables
 from nbos_kernel.internal.objects.by_class import module_name
 from nbos_kernel.internal.objects.heap import Heap
 from nbos_kernel.internal.objects.loading import fill_queue
@@ -179,7 +179,7 @@ class StatePickler(cloudpickle_package.Pickler):
         if cls is OrderedDict and not (obj or instances.shares_attributes(obj) or vars(obj)):
             return cls, ()  # each module of torch has ten of these, and the hook searches for slots every time
         if cls in unhooked.SHAPES and (reduced := unhooked.reduce(obj)) is not NotImplemented:
-            return reduced
+            return interned.with_side_entries(obj, reduced)
         if self.heap is not None and (cls is deque or cls is OrderedDict) and (items := self.heap.elements(obj)) is not None:
             return cls, ((), obj.maxlen) if cls is deque else (), items, None, None, fill_queue
         if additions.value_base(cls) and (reduced := additions.as_value(obj)):
@@ -191,17 +191,17 @@ class StatePickler(cloudpickle_package.Pickler):
             if protocol.hides_its_hooks(obj) or (covers_attributes(cls) and instances.Shape(cls).raw):
                 return self._instance(obj, instances.Shape(cls))
             is_first, reduced = cls not in self._reducers, self.whole(obj)
-            if is_first and self._reducers.get(cls) == (None, True) and protocol.are_all_alike(cls):
+            if is_first and self._reducers.get(cls) == (None, True) and protocol.are_all_alike(cls) and not side_tables.of(cls):
                 self._usual[cls] = additions.can_be_lost(cls)
                 self._named.update(self._singletons.of_class(cls), self._singletons.of_any_class())
             return self._entered(obj, reduced)
         if pickle_hooks.of(cls) is not None and pickle_hooks.applies(obj):
-            return self.whole(obj)
+            return interned.with_side_entries(obj, self.whole(obj))
         if suspended.is_run_by_generator(cls):
             return self.pin(obj, unpicklable.WORKS_HERE)
         shape = instances.Shape(cls)
         if pickle_hooks.of(cls) is not None or cls in unhooked.SHAPES:  # another instance may own something
-            return self._instance(obj, shape) if shape.raw else self.ordinary(obj)
+            return self._instance(obj, shape) if shape.raw else interned.with_side_entries(obj, self.ordinary(obj))
         if shape.raw:
             self._shapes[cls] = shape
             return self._instance(obj, shape)
@@ -239,7 +239,7 @@ class StatePickler(cloudpickle_package.Pickler):
             return reduced
         if pickle_hooks.is_freed_by_finalizer(obj):  # a class of the notebook does not pass `whole`
             return self.pin(obj, pickle_hooks.OWNS_NATIVE)
-        return interned.with_entry(obj, reduced, self.of_libraries)
+        return interned.with_side_entries(obj, interned.with_entry(obj, reduced, self.of_libraries))
 
     def pin(self, obj: Any, why: str) -> Any:
         """Replace an object by a placeholder."""

@@ -18,7 +18,7 @@ from nbos_kernel.internal.groups.facts import Facts as Facts
 from nbos_kernel.internal.groups.facts import OwnRef
 from nbos_kernel.internal.kinds import class_data, concealed, crowds, handles, parts, private_globals, queues, unowned
 from nbos_kernel.internal.kinds.identities import IDENTITIES
-from nbos_kernel.internal.objects import folding, scanner, siblings
+from nbos_kernel.internal.objects import folding, scanner, siblings, side_tables
 from nbos_kernel.internal.objects.heap import Found, Scan, is_base
 from nbos_kernel.internal.objects.layouts import Sort, described, likely_sort
 from nbos_kernel.internal.objects.loading import items_of_queue
@@ -367,8 +367,8 @@ class Walker:
                     facts.has_sets |= issubclass(cls, (set, frozenset))
                 if has_destructor[cls]:
                     facts.mortals.append(OwnRef(obj) if allows_weak_references(cls) else id(obj))
-                if kind.added_slots:
-                    self._values(kind.in_added_slots(obj).values())
+                if kind.added_slots or side_tables.of(cls):
+                    self._values([*kind.in_added_slots(obj).values(), *(value for _, value in side_tables.entries(obj))])
                 if kind.walk is not None:
                     kind.walk(self, obj)
                 elif kind.children is not None:

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
+from nbos_kernel.internal.objects import side_tables
 from nbos_kernel.internal.objects.by_class import module_name
 from nbos_kernel.kinds.pickle_hooks import set_whole
 from nbos_kernel.objects import rebuild
@@ -39,6 +40,14 @@ def with_entry(obj: Any, reduced: Any, made: dict[Any, Any]) -> Any:
     entries = [(path, key) for path, table in tables.values() for key in keys if table.get(key) is obj]
     make, arguments, state, items, pairs, fill = (*reduced, None, None, None, None)[:6]
     return (make, arguments, (fill, state, entries), items, pairs, enter) if entries else reduced
+
+
+def with_side_entries(obj: Any, reduced: Any) -> Any:
+    """Extends the reduce value by the object's entries in ``side_tables``."""
+    if not (entries := side_tables.entries(obj)) or type(reduced) is not tuple or reduced[0] is rebuild.pinned:
+        return reduced
+    make, arguments, state, items, pairs, fill = (*reduced, None, None, None, None)[:6]
+    return reduced if rebuild.Context.has_older_nodes else (make, arguments, (fill, state, entries), items, pairs, enter_as_key)
 
 
 def entries_of_class(cls: type) -> list[tuple[holders.Path, Any]]:
@@ -93,6 +102,13 @@ def enter(obj: Any, whole: tuple[Any, Any, list[tuple[holders.Path, Any]]]) -> N
     fill, state, entries = whole
     set_whole(obj, (fill if state is not None else None, state, {}))
     put(obj, entries)
+
+
+@stored("rebuild.enter_as_key")
+def enter_as_key(obj: Any, whole: tuple[Any, Any, list[tuple[side_tables.Place, Any]]]) -> None:
+    fill, state, entries = whole
+    set_whole(obj, (fill if state is not None else None, state, {}))
+    side_tables.put(obj, entries)
 
 
 def put(obj: Any, entries: list[tuple[holders.Path, Any]]) -> None:

@@ -16,7 +16,7 @@ from types import CellType, FunctionType, GetSetDescriptorType, MemberDescriptor
 from typing import Any, NamedTuple
 
 from nbos_kernel.compat import sets, values
-from nbos_kernel.internal.objects import by_class, members, packed
+from nbos_kernel.internal.objects import by_class, members, packed, side_tables
 from nbos_kernel.internal.objects.by_class import module_name
 from nbos_kernel.internal.objects.slot_hooks import HOOKS, only_pass_slots
 from nbos_kernel.objects.classify import defines, is_notebook_class
@@ -152,7 +152,7 @@ def to_sign(cls: Any) -> Layout:
         return Layout(Sort.CONSTANT, function=fields)
     if isinstance(kind := getattr(known(cls).state, "__self__", None), SignedByAttributes) and kind.are_attributes_enough(cls):
         return _by_size(cls)._replace(function=kind.unsigned)
-    return _ARRAY if _is_array(cls) else _OTHER if cls in WITH_HANDLES else _in_memory(cls)
+    return _ARRAY if _is_array(cls) else _OTHER if cls in WITH_HANDLES or side_tables.of(cls) else _in_memory(cls)
 
 
 def is_collected(cls: type) -> bool:
@@ -235,7 +235,7 @@ def to_copy(cls: Any, *, is_trusted: bool = False) -> Layout:
     defined = {name for base in bases for name in vars(base)}
     # The notebook's own hooks are left out, as in ``kinds/instances``.
     hooks = {name for base in bases if not is_notebook_class(base) for name in vars(base).keys() & (_HOOKS | _MAKERS)}
-    if not defined.isdisjoint(("__getattribute__", "__class__")) or _is_interned(cls):
+    if not defined.isdisjoint(("__getattribute__", "__class__")) or _is_interned(cls) or side_tables.of(cls):
         return _OTHER
     if is_trusted or _TRIED.get(cls):
         hooks = set()

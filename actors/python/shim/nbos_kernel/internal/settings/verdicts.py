@@ -145,6 +145,8 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
             and any(type(it) is FunctionType and is_made_here(it) for it in now)
         )
         return Verdict.MEANT if is_set and not is_fresh and not Context.has_older_nodes else Verdict.OWN
+    if how == ITEM and len(rows) > 1 and _is_descriptor_of(rows[1].holder, key) and not is_fresh and not Context.has_older_nodes:
+        return Verdict.MEANT
     if any(module_name(type(it.holder)) == queue.__name__ for it in rows):
         # A queue that only the library uses has work for the threads of its process.
         return Verdict.OWN if cell.names.isdisjoint(above) or is_fresh else Verdict.MEANT
@@ -218,6 +220,13 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
         return Verdict.ALONG
     is_small = now is MISSING or holders.is_plain(added) or ends(now)
     return Verdict.LIKELY if is_small or not is_new or code.setters and not is_table or how == CONTEXT else Verdict.ALONG
+
+
+def _is_descriptor_of(holder: Any, obj: Any) -> bool:
+    """A descriptor's entry for an instance is that instance's attribute, even if it is made on demand."""
+    if not defines(type(holder), "__get__") or is_named_as_cache(type(holder).__name__):
+        return False
+    return any(it is holder for base in type(obj).__mro__ for it in list(vars(base).values()))
 
 
 def _is_loaded_privately(cls: type) -> bool:

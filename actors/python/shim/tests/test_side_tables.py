@@ -1,0 +1,62 @@
+"""A library's object keeps the data that its class has for it in a table beside it."""
+
+import pytest
+from beside import CRASH, MOVE, check_beside_plain, with_library
+from moving import moving
+from test_cliffs import follow
+
+DESCRIPTOR = """
+import weakref
+class Field:
+    def __init__(self): self.values = TABLE()
+    def __get__(self, it, cls):
+        if it not in self.values: self.values[it] = []
+        return self.values[it]
+    def __set__(self, it, value): self.values[it] = value
+class Item:
+    data = Field()
+"""
+WEAK = DESCRIPTOR.replace("TABLE", "weakref.WeakKeyDictionary")
+PRIVATE = """
+import weakref
+_private = weakref.WeakKeyDictionary()
+class Item:
+    __slots__ = "__weakref__",
+    def __init__(self): _private[self] = []
+    data = property(lambda self: _private[self], lambda self, value: _private.update({self: value}))
+"""
+OF_CLASS = """
+import weakref
+class Item:
+    _all = weakref.WeakKeyDictionary()
+    data = property(lambda self: self._all.setdefault(self, []), lambda self, value: self._all.update({self: value}))
+    def __reduce__(self): return type(self), ()
+"""
+ONE, MANY = "x = [lib.Item(), lib.Item()]", "x = [lib.Item() for _ in range(3000)]"
+DERIVED = "class Mine(lib.Item): pass\nx = [Mine() for _ in range(300)]"
+CASES = {
+    "a descriptor": (WEAK, ONE),
+    "a descriptor with a plain table": (DESCRIPTOR.replace("TABLE", "dict"), ONE),
+    "a table of the module, and thousands": (PRIVATE, MANY),
+    "a table of the class, a hook, and a derived class": (OF_CLASS, DERIVED),
+    "a descriptor and a derived class": (WEAK, DERIVED),
+}
+
+
+@pytest.mark.parametrize("source, make", CASES.values(), ids=CASES)
+def test_an_entry_travels_as_an_attribute_does(tmp_path, source, make):
+    change, show = "x[0].data.append(len(own)); own.append(1)", "print(x[0].data, x[1].data[0] is own, x[1].data[1] is x[0], own)"
+    cells = [make, "len(x)", "own = []; x[1].data = own, x[0]", follow, change, MOVE, show, change, CRASH, show]
+    check_beside_plain([with_library(tmp_path, source), *cells, "x[0].data.append(7)", CRASH, show])
+
+
+def test_an_entry_ends_with_its_object_in_each_process(tmp_path):
+    count = "import gc; gc.collect(); print(len(lib._private))"
+    check_beside_plain([with_library(tmp_path, PRIVATE), ONE, MOVE, "x[0].data = [1]", MOVE, "del x[1]", MOVE, count, MOVE, count])
+
+
+@pytest.mark.parametrize("name, pinned", [("values", ["x"]), ("cache", [])])
+def test_an_entry_that_cannot_travel_pins_its_variable_unless_it_is_in_a_cache(tmp_path, name, pinned):
+    with moving() as session:
+        session.run(with_library(tmp_path, PRIVATE.replace("_private", f"_{name}")), ONE, "import hashlib; x[0].data.append(hashlib.md5())")
+        assert session.pinned() == pinned
