@@ -105,3 +105,31 @@ def test_an_optimizer_that_wraps_another_one_moves(tmp_path):
     making = "import torch; weight = torch.ones(1, requires_grad=True); it = lib.Clipped(torch.optim.SGD([weight], 0.1, momentum=0.9))"
     training = "weight.sum().backward(); it.step(); weight"
     check_beside_plain([with_library(tmp_path, WRAPPER), making, training, CRASH, training, MOVE, training])
+
+
+COUNTED = """
+class counted:
+    def __init__(self, function): self.function = function
+    def __set_name__(self, owner, name): self.owner, self.name = owner, name
+    def __get__(self, it, cls=None): return self if it is None else vars(it).setdefault(self.name, Bound(self, it))
+    def __reduce__(self): return getattr, (self.owner, self.name)
+class Bound:
+    def __init__(self, descriptor, it): self.descriptor, self.it, self._cache_hits = descriptor, it, 0
+    def __call__(self): self._cache_hits += 1; return self.descriptor.function(self.it), self._cache_hits
+    def __reduce__(self): return self.descriptor.__get__, (self.it,)
+"""
+
+
+def test_a_descriptor_whose_hook_looks_into_the_notebook_s_class_travels_with_it(tmp_path):
+    making, asking = "class K:\n  @lib.counted\n  def f(self): return 7\nk = K(); k.f()", "k.f(), K().f(), k.f.descriptor is K.f"
+    check_beside_plain([with_library(tmp_path, COUNTED), making, CRASH, asking, MOVE, asking])
+
+
+def test_a_table_with_a_hash_for_its_frozen_instances_has_no_excuse_for_a_lost_attribute(tmp_path):
+    source = """
+class Table(dict):
+    def __init__(self, parent=None): self._links = {"parent": parent, "size": 1}
+    def __hash__(self): raise TypeError("it is not frozen")
+    def __getstate__(self): return {"_links": {"size": 1}}
+"""
+    check_beside_plain([with_library(tmp_path, source), "x = lib.Table([1])", MOVE, "x._links"])

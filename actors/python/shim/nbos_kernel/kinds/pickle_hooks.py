@@ -22,7 +22,7 @@ import re
 import weakref
 from collections import Counter
 from collections.abc import Iterator
-from types import FunctionType
+from types import FunctionType, MethodType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from nbos_kernel.internal.kinds import constructors, hook_calls
@@ -119,7 +119,7 @@ def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
     if not attributes and DISKS.carries is None:
         return reduced
     make, arguments, state, items, pairs, fill = (*reduced, None, None, None, None)[:6]
-    if not native and _names_its_function(type(obj), attributes, reduced[1]):
+    if not native and _looks_itself_up(obj, attributes, make, reduced[1]):
         return by_attributes(obj)
     is_bare = not (native or reduced[1][1:]) and attributes and make in BARE
     # Most hooks pass on the very attributes, which then need no search.
@@ -168,10 +168,14 @@ def is_freed_by_finalizer(obj: Any) -> bool:
     return bool(passed) and any(type(it) is int and it in passed for it in instances.all_attributes(obj).values())
 
 
-def _names_its_function(cls: Any, attributes: dict[str, Any], arguments: tuple[Any, ...]) -> bool:
-    """Whether a decorator's hook would look for the notebook's function under its name, which is bound only after the load."""
-    is_named = "__module__" in attributes and any(type(it) is str and it.startswith("__main__") for it in arguments)
-    return is_named and layouts.is_only_attributes(cls)
+def _looks_itself_up(obj: Any, attributes: dict[str, Any], make: Any, arguments: tuple[Any, ...]) -> bool:
+    """Whether a decorator's hook would ask the notebook, one of its classes or a descriptor for it. These have it only after the load."""
+    names = [it for it in arguments if type(it) is str]
+    is_named = "__module__" in attributes and any(it.startswith("__main__") for it in names)
+    owners = (it for it in arguments if names and is_a(it, type) and is_notebook_class(it))
+    is_member = any(vars(it).get(name) is obj for it in owners for name in names)
+    is_asked = type(make) is MethodType and getattr(make.__func__, "__name__", None) == "__get__"
+    return (is_named or is_member or is_asked) and layouts.is_only_attributes(type(obj))
 
 
 def by_attributes(obj: Any) -> Any:

@@ -123,7 +123,7 @@ class Comparison:
             return None if is_excused else f"{path} is here {node.text[:_SHOWN]} and there {text[:_SHOWN]}"
         if name := self._lost_alias(pair):
             return f"{path} is here the same object as {name}, and there it is not"
-        below, has_caches = dict(children), _is_value(cls) or (package_of(cls) in libraries.KNOWN and package_of(cls) != "__main__")
+        below, has_caches = dict(children), _has_hash(copy) or (package_of(cls) in libraries.KNOWN and package_of(cls) != "__main__")
         for step in {**node.below, **below}:
             if step.startswith("<state ") and self._steady.setdefault(cls, None) is False:
                 continue
@@ -232,6 +232,13 @@ def _stored_arguments(cls: type) -> set[str]:
 def _is_value(cls: Any) -> bool:
     """Python's rule is that an object which is hashed by its content does not change. So whatever it fills in later is a cache."""
     return cls.__hash__ is not None and cls.__eq__ is not object.__eq__
+
+
+def _has_hash(it: Any) -> bool:
+    """A class of values may refuse the hash of an instance that is not frozen."""
+    with suppress(Exception):
+        return _is_value(type(it)) and (not defines(type(it), "__setitem__") or hash(it) is not None)
+    return False
 
 
 def _can_change(cls: Any) -> bool:
