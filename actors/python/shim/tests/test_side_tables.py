@@ -40,6 +40,7 @@ CASES = {
     "a table of the module, and thousands": (PRIVATE, MANY),
     "a table of the class, a hook, and a derived class": (OF_CLASS, DERIVED),
     "a descriptor and a derived class": (WEAK, DERIVED),
+    "thousands of errors": (WEAK, "class Mine(KeyError, lib.Item): pass\nx = [Mine() for _ in range(3000)]"),
 }
 
 

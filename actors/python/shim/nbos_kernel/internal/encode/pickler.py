@@ -164,7 +164,8 @@ class StatePickler(cloudpickle_package.Pickler):
             try:
                 if dictionaries.can_be_set(cls) and not exports.is_bare_partial(obj) and instances.shares_attributes(obj):
                     self.lenders[id(obj)] = obj
-                return additions.with_slots(obj, special(self, obj)) if kind.added_slots else special(self, obj)
+                reduced = additions.with_slots(obj, special(self, obj)) if kind.added_slots else special(self, obj)
+                return interned.with_side_entries(obj, reduced) if side_tables.of(cls) else reduced
             except (RecursionError, MemoryError):
                 raise
             except Exception as error:  # noqa: BLE001 - libraries and user code run in there

@@ -23,7 +23,7 @@ from nbos_kernel.internal.groups.groups import CLASS_PREFIX, Group, is_class, sc
 from nbos_kernel.internal.groups.walk import Facts, Walker
 from nbos_kernel.internal.kinds import hints
 from nbos_kernel.internal.kinds.twins import TWINS
-from nbos_kernel.internal.objects import layouts, scanner
+from nbos_kernel.internal.objects import layouts, scanner, side_tables
 from nbos_kernel.internal.objects.heap import Unit, rules
 from nbos_kernel.internal.objects.panics import as_errors
 from nbos_kernel.kinds import classes, pickle_hooks
@@ -284,7 +284,7 @@ class _Describer(StatePickler):
             code = id(obj.__globals__), id(obj.__code__), hash(obj.__code__)
             return code, _OF_FUNCTION(obj), hints.closure_of(obj), hints.of_function(obj), getattr(obj, "__type_params__", ())
         kind = known(cls)
-        if kind.state is not None and (state := kind.state(obj, self.session.chunks.digest)) is not None:
+        if kind.state is not None and not side_tables.of(cls) and (state := kind.state(obj, self.session.chunks.digest)) is not None:
             return state
         if cls in ATOMS and kind.reduce is None:
             return pickle.dumps(obj, 5)

@@ -144,6 +144,8 @@ def to_compare(cls: Any) -> Layout:
 
 def to_sign(cls: Any) -> Layout:
     """As `to_compare`, and the scanner reads small arrays, texts and numbers too."""
+    if side_tables.of(cls):
+        return _OTHER
     if cls is MethodType or cls is CellType or cls is slice:
         return Layout(Sort.FROZENSET)  # the scanner reads a set as its referents, and these have nothing else
     if isinstance(getattr(known(cls).reduce, "__self__", None), SignedByIdentity):
@@ -152,7 +154,7 @@ def to_sign(cls: Any) -> Layout:
         return Layout(Sort.CONSTANT, function=fields)
     if isinstance(kind := getattr(known(cls).state, "__self__", None), SignedByAttributes) and kind.are_attributes_enough(cls):
         return _by_size(cls)._replace(function=kind.unsigned)
-    return _ARRAY if _is_array(cls) else _OTHER if cls in WITH_HANDLES or side_tables.of(cls) else _in_memory(cls)
+    return _ARRAY if _is_array(cls) else _OTHER if cls in WITH_HANDLES else _in_memory(cls)
 
 
 def is_collected(cls: type) -> bool:
@@ -210,6 +212,8 @@ def to_copy(cls: Any, *, is_trusted: bool = False) -> Layout:
 
     A class that `is_trusted` counts as if it had passed its trial.
     """
+    if side_tables.of(cls):
+        return _OTHER
     if cls is slice:
         return Layout(Sort.DESCRIBED, has_own_hash=True, function=(b"", (of_referents, cls)))
     if is_any_value(cls):
@@ -235,7 +239,7 @@ def to_copy(cls: Any, *, is_trusted: bool = False) -> Layout:
     defined = {name for base in bases for name in vars(base)}
     # The notebook's own hooks are left out, as in ``kinds/instances``.
     hooks = {name for base in bases if not is_notebook_class(base) for name in vars(base).keys() & (_HOOKS | _MAKERS)}
-    if not defined.isdisjoint(("__getattribute__", "__class__")) or _is_interned(cls) or side_tables.of(cls):
+    if not defined.isdisjoint(("__getattribute__", "__class__")) or _is_interned(cls):
         return _OTHER
     if is_trusted or _TRIED.get(cls):
         hooks = set()
