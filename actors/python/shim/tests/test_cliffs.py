@@ -347,3 +347,11 @@ def test_the_dictionary_of_a_class_is_copied_without_a_search_of_all_objects():
         session.crash()
         assert session.run("B.n += 1; print(x[0]['n'], x[1]['__module__'], x[2])") == "3 types {'__module__': 'none'}"
         assert session.run("open('searches').read()") == "''"
+
+
+def test_a_partial_that_cannot_be_made_again_costs_only_its_own_place():
+    making = "import functools\nclass C: __call__ = len\nx = [[n] for n in range(5000)] + [functools.partial(C())]; del C.__call__"
+    with moving() as session:
+        session.run(making)
+        session.crash()
+        assert session.run("x[7]") == "[7]"

@@ -328,7 +328,7 @@ class Partial(Described):
 
     def describe(self, made: Any) -> tuple[Any, ...]:
         *parts, attributes = made.__reduce__()[2]
-        return () if attributes is not None else (b"", (described_partial, *parts))
+        return (b"", (described_partial, *parts)) if attributes is None and callable(parts[0]) else ()
 
     def digest(self, made: Any) -> Found:
         return "partial", [(".func", made.func), (".args", made.args), (".keywords", made.keywords)]
