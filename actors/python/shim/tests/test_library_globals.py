@@ -201,6 +201,21 @@ def test_a_change_travels_also_if_its_cell_has_made_the_library_s_object(tmp_pat
     check_beside_plain([with_library(tmp_path, ON_DEMAND), *steps, CRASH, "lib.show()", MOVE, "lib.show()"])
 
 
+BY_NAME = """
+import contextvars
+_bound = {}
+def bind(name, value):
+    if (key := "lib_" + name) not in _bound: _bound[key] = contextvars.ContextVar(key, default=...)
+    _bound[key].set(value)
+def show(): return sorted((it.name, value) for it, value in contextvars.copy_context().items() if it.name[:4] == "lib_" and value != ...)
+"""
+
+
+def test_the_context_has_no_earlier_copy_of_a_library_s_variable(tmp_path):
+    changes = (it for value in ("2", "3", "...") for it in (f"lib.bind('a', {value})", MOVE, "lib.show()"))
+    check_beside_plain([with_library(tmp_path, BY_NAME), "lib.bind('a', 1)", MOVE, *changes])
+
+
 HELPERS = """
 class Meta(type):
     def __init__(cls, name, bases, members):

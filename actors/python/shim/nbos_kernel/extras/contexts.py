@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from nbos_kernel.compat.numpy import error_state, error_variable
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.kind import Call, Kind
+from nbos_kernel.settings import holders
 from nbos_kernel.settings.modules import TRACKED
 from nbos_kernel.stored import stored
 
@@ -22,8 +23,6 @@ if TYPE_CHECKING:
 
 # Variables that were looked for in the modules, and where they are.
 _HOMES: dict[int, tuple[Any, tuple[str, str] | None]] = {}
-# What unsets a variable that was set here for the first time: there is no other way.
-_FIRST: dict[Any, contextvars.Token[Any]] = {}
 
 
 class Variable(Kind):
@@ -138,9 +137,7 @@ def context_variable(name: str, *default: Any) -> Any:
 @stored("contexts.set_variable")
 def set_variable(variable: Any, value: Any) -> None:
     if value is not contextvars.Token.MISSING:
-        first = variable.set(value)
-        if first.old_value is contextvars.Token.MISSING:
-            _FIRST[variable] = first
+        holders.put(variable, holders.CONTEXT, None, value)
 
 
 @stored("contexts.set_context")
@@ -162,8 +159,8 @@ def token(variable: Any, old: Any, used: bool) -> Any:
         if used:
             elsewhere.run(variable.reset, made)
         return made
-    if old is missing and variable in _FIRST:
-        variable.reset(_FIRST.pop(variable))
+    if old is missing and variable in holders.FIRST_TOKENS:
+        variable.reset(holders.FIRST_TOKENS.pop(variable))
     elif old is not missing or _default(variable) is not missing:
         variable.set(_default(variable) if old is missing else old)
     made = variable.set(now)

@@ -16,7 +16,6 @@ from __future__ import annotations
 import copyreg
 import ctypes
 import dis
-import functools
 import itertools
 import re
 import weakref
@@ -31,6 +30,7 @@ from nbos_kernel.internal.objects.by_class import module_name
 from nbos_kernel.kinds import instances
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import ATOMS, defines, is_a, is_notebook_class
+from nbos_kernel.objects.classify import is_derived as is_derived
 from nbos_kernel.objects.kind import known, stays
 from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.project.disks import DISKS
@@ -43,8 +43,6 @@ OWNS_NATIVE = "it owns something in compiled code, which only this process has"
 
 HOOKS = ("__reduce_ex__", "__reduce__", "__getstate__", "__getnewargs__", "__getnewargs_ex__")
 BARE = (copyreg.__newobj__, copyreg.__newobj_ex__, copyreg._reconstructor, instances.instance, rebuild.exactly)  # type: ignore[attr-defined]
-# Attributes of these names can be computed again, and may be wrong in another process.
-is_derived = functools.lru_cache(maxsize=4096)(re.compile(r"cache|memo(?!ry)|hash|(?<![a-z])r?lock|mutex", re.IGNORECASE).search)
 _HANDLE = re.compile(r"handle$|ptr|pointer", re.IGNORECASE)
 # Addresses lie above the first pages of memory; numbers of descriptors and counters lie below.
 _LOWEST_ADDRESS = 1 << 16

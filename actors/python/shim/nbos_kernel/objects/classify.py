@@ -20,6 +20,8 @@ from nbos_kernel.internal.objects import by_class, exports
 from nbos_kernel.internal.objects.by_class import module_name
 from nbos_kernel.objects.originals import ORIGINALS
 
+# Attributes of these names can be computed again, and may be wrong in another process.
+is_derived = functools.lru_cache(maxsize=4096)(re.compile(r"cache|memo(?!ry)|hash|(?<![a-z])r?lock|mutex", re.IGNORECASE).search)
 # Immutable and without children: never a reason to join two variables.
 ATOMS = frozenset(
     {

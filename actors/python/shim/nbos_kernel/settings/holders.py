@@ -63,7 +63,7 @@ _NO_ATTRIBUTES: Any = types.MappingProxyType({})
 # A plain value consists of so many objects at most.
 _PLAIN_SIZE = 1000
 # Only the token of its first value makes a context variable empty again.
-_TOKENS: dict[Any, Any] = {}
+FIRST_TOKENS: dict[Any, contextvars.Token[Any]] = {}
 # The values of `CALLS`, by the identity of the module or class, and the key.
 _CALLS: dict[tuple[int, str], Any] = {}
 # The attribute of each class of links. A tuple has its items, and a read-only view its table.
@@ -288,11 +288,10 @@ def put(holder: Any, how: str, key: Any, value: Any) -> None:
         container.clear(holder)
         (container.update if container is set else container.extend)(holder, value)
     elif how == CONTEXT:
-        if value is not MISSING:
-            _TOKENS.setdefault(holder, holder.set(value))
-        else:
-            with suppress(KeyError, ValueError):  # a cell has set it, or another context
-                holder.reset(_TOKENS.pop(holder))
+        if value is MISSING:
+            _empty(holder)
+        elif (token := holder.set(value)).old_value is token.MISSING:
+            FIRST_TOKENS[holder] = token
     elif how == STATE and (count := count_in(holder)) is not None:
         collections.deque(itertools.islice(count, max(0, value - get(holder, how, key))), maxlen=0)
     elif how == STATE and is_of_numpy(type(holder)) and hasattr(holder, "bit_generator"):
@@ -320,6 +319,14 @@ def put(holder: Any, how: str, key: Any, value: Any) -> None:
     else:
         table = attributes(holder) if how == ATTRIBUTE else holder
         _table(table).__delitem__(table, key) if value is MISSING else _table(table).__setitem__(table, key, value)
+
+
+def _empty(variable: contextvars.ContextVar[Any]) -> None:
+    try:
+        variable.reset(FIRST_TOKENS.pop(variable))
+    except (KeyError, ValueError):  # a cell has set it, or another context
+        with suppress(LookupError):
+            variable.set(contextvars.Context().run(variable.get))
 
 
 def is_same(how: str, a: Any, b: Any) -> bool:

@@ -192,7 +192,7 @@ class StatePickler(cloudpickle_package.Pickler):
             if protocol.hides_its_hooks(obj) or (covers_attributes(cls) and instances.Shape(cls).raw):
                 return self._instance(obj, instances.Shape(cls))
             is_first, reduced = cls not in self._reducers, self.whole(obj)
-            if is_first and self._reducers.get(cls) == (None, True) and protocol.are_all_alike(cls) and not side_tables.of(cls):
+            if is_first and self._reducers.get(cls) == (None, True) and protocol.are_all_alike(cls) and not side_tables.are_used(cls):
                 self._usual[cls] = additions.can_be_lost(cls)
                 self._named.update(self._singletons.of_class(cls), self._singletons.of_any_class())
             return self._entered(obj, reduced)

@@ -284,7 +284,7 @@ class _Describer(StatePickler):
             code = id(obj.__globals__), id(obj.__code__), hash(obj.__code__)
             return code, _OF_FUNCTION(obj), hints.closure_of(obj), hints.of_function(obj), getattr(obj, "__type_params__", ())
         kind = known(cls)
-        if kind.state is not None and not side_tables.of(cls) and (state := kind.state(obj, self.session.chunks.digest)) is not None:
+        if kind.state is not None and not side_tables.entries(obj) and (state := kind.state(obj, self.session.chunks.digest)) is not None:
             return state
         if cls in ATOMS and kind.reduce is None:
             return pickle.dumps(obj, 5)

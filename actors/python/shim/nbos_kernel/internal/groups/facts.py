@@ -28,7 +28,7 @@ class Facts:
         self.stand_ins: list[Placeholder] = []
         self.uses: set[str] = set()  # places whose content the objects below depend on: modules that travel by value
         self.has_sets = False  # a set below has an order
-        self.speaks = False  # an object below has a `__del__`
+        self.speaks = False  # an object below has a `__del__`, or an entry in a side table
         self.mortals: list[weakref.ref[Any] | int] = []  # those objects, and the targets of the notebook's weak callbacks; or their ids
         self.by_name = False  # reaches an object of builtin type that travels by name (the namespace, sys.path)
         self.types: set[type] = set()  # of the objects below, but for atoms and builtin containers; `object` stands for any

@@ -367,8 +367,9 @@ class Walker:
                     facts.has_sets |= issubclass(cls, (set, frozenset))
                 if has_destructor[cls]:
                     facts.mortals.append(OwnRef(obj) if allows_weak_references(cls) else id(obj))
-                if kind.added_slots or side_tables.of(cls):
-                    self._values([*kind.in_added_slots(obj).values(), *(value for _, value in side_tables.entries(obj))])
+                if (entries := side_tables.of(cls) and side_tables.entries(obj)) or kind.added_slots:
+                    facts.speaks |= bool(entries)
+                    self._values([*kind.in_added_slots(obj).values(), *(value for _, value in entries)])
                 if kind.walk is not None:
                     kind.walk(self, obj)
                 elif kind.children is not None:

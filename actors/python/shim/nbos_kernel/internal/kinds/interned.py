@@ -9,7 +9,7 @@ from __future__ import annotations
 import functools
 import sys
 import weakref
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any
 
@@ -29,25 +29,26 @@ _LARGEST = 10**9
 def with_entry(obj: Any, reduced: Any, made: dict[Any, Any]) -> Any:
     """Extends the reduce value of an object that has weak references. `made` keeps the tables for one capture."""
     keys = [it.key for it in weakref.getweakrefs(obj) if type(it) is weakref.KeyedRef and _is_name(it.key)]
-    if not keys or type(reduced) is not tuple or reduced[0] is rebuild.pinned or rebuild.Context.has_older_nodes:
-        return reduced
     # The object's own class may be the notebook's, or one that a factory has derived.
-    if (home := next(map(module_name, filter(library_of, type(obj).__mro__)), None)) is None:
+    if not keys or (home := next(map(module_name, filter(library_of, type(obj).__mro__)), None)) is None:
         return reduced
     tables = {id(table): (path, table) for path, table in _tables(home, made)}
     if sum(table.get(key) is obj for _, table in tables.values() for key in keys) < len(keys):
         tables = {id(it()): (path, it()) for path, it in _of_package(home.partition(".")[0], len(sys.modules)) if it() is not None} | tables
     entries = [(path, key) for path, table in tables.values() for key in keys if table.get(key) is obj]
-    make, arguments, state, items, pairs, fill = (*reduced, None, None, None, None)[:6]
-    return (make, arguments, (fill, state, entries), items, pairs, enter) if entries else reduced
+    return _extended(reduced, entries, enter)
 
 
 def with_side_entries(obj: Any, reduced: Any) -> Any:
     """Extends the reduce value by the object's entries in ``side_tables``."""
-    if not (entries := side_tables.entries(obj)) or type(reduced) is not tuple or reduced[0] is rebuild.pinned:
+    return _extended(reduced, side_tables.entries(obj), enter_as_key)
+
+
+def _extended(reduced: Any, entries: list[Any], finish: Callable[[Any, Any], None]) -> Any:
+    if not entries or type(reduced) is not tuple or reduced[0] is rebuild.pinned or rebuild.Context.has_older_nodes:
         return reduced
     make, arguments, state, items, pairs, fill = (*reduced, None, None, None, None)[:6]
-    return reduced if rebuild.Context.has_older_nodes else (make, arguments, (fill, state, entries), items, pairs, enter_as_key)
+    return make, arguments, (fill, state, entries), items, pairs, finish
 
 
 def entries_of_class(cls: type) -> list[tuple[holders.Path, Any]]:

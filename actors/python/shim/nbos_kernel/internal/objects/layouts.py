@@ -144,7 +144,7 @@ def to_compare(cls: Any) -> Layout:
 
 def to_sign(cls: Any) -> Layout:
     """As `to_compare`, and the scanner reads small arrays, texts and numbers too."""
-    if side_tables.of(cls):
+    if side_tables.are_used(cls):
         return _OTHER
     if cls is MethodType or cls is CellType or cls is slice:
         return Layout(Sort.FROZENSET)  # the scanner reads a set as its referents, and these have nothing else
@@ -212,7 +212,7 @@ def to_copy(cls: Any, *, is_trusted: bool = False) -> Layout:
 
     A class that `is_trusted` counts as if it had passed its trial.
     """
-    if side_tables.of(cls):
+    if side_tables.are_used(cls):
         return _OTHER
     if cls is slice:
         return Layout(Sort.DESCRIBED, has_own_hash=True, function=(b"", (of_referents, cls)))

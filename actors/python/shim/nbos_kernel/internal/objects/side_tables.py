@@ -1,86 +1,148 @@
-"""A library's class may keep data about its instances outside them, in a ``WeakKeyDictionary`` that a descriptor or a method uses.
+"""A library may keep data about its objects outside them: in a table with weak keys, a weak set of instances, or a weak table by `id`.
 
-An instance's entries in these *side tables* count as its attributes.
+An instance's entries in these *side tables* count as its attributes. The tables near its class are candidates, and their content decides.
 """
 
 from __future__ import annotations
 
-import re
+import functools
+import gc
 import sys
 import weakref
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from types import FunctionType
+from types import FunctionType, ModuleType
 from typing import Any
 
 from nbos_kernel.internal.objects import by_class
-from nbos_kernel.objects.bytecode import code_names
-from nbos_kernel.objects.classify import defines, is_notebook_class
+from nbos_kernel.objects.classify import ATOMS, is_a, is_derived, is_notebook_class
 from nbos_kernel.objects.libraries import library_of
 
-# A class or a module, and the attributes that lead from there to a table.
+# A class or a module, and the names that lead from there to a table.
 Place = tuple[Any, ...]
 
-_TABLE = weakref.WeakKeyDictionary
-_CACHE = re.compile(r"cache|memo(?!ry)|(?<![a-z])r?lock|mutex", re.IGNORECASE)
+_BY_KEY, _SET, _BY_ID = weakref.WeakKeyDictionary, weakref.WeakSet, weakref.WeakValueDictionary
+_TABLES = frozenset(map(id, (_BY_KEY, _SET, _BY_ID)))
+# The steps from a class to a table: a member, the function of a property, and the closures of two decorators.
+_STEPS = 4
 
 
 @by_class.cached
 def of(cls: Any) -> tuple[Place, ...]:
-    """A class with a hash of its own has none, because an entry might belong to an equal object."""
-    if not cls.__weakrefoffset__ or issubclass(cls, type) or any("__hash__" in vars(it) for it in cls.__mro__[:-1]):
+    """The candidates. A class with its own equality has only tables by `id`, because another entry might belong to an equal object."""
+    if not cls.__weakrefoffset__ or issubclass(cls, type):
         return ()
-    return tuple(place for base in cls.__mro__ for place in _of_base(base))
+    has_equality = any("__eq__" in vars(it) for it in cls.__mro__[:-1])
+    found: dict[int, Place] = {}
+    for base in (*cls.__mro__, *type(cls).__mro__):
+        for place in _of_base(base):
+            if (table := _table(place)) is not None and (type(table) is _BY_ID or not has_equality):
+                found.setdefault(id(table), place)
+    return tuple(it for it in found.values() if not is_derived(" ".join(it[1:])))
 
 
 @by_class.cached
 def _of_base(cls: type) -> list[Place]:
-    if library_of(cls) is None or is_notebook_class(cls):
+    if (library := library_of(cls)) is None or is_notebook_class(cls):
         return []
-    return [it for it in (*_in_class(cls), *_in_module(cls)) if not _CACHE.search(" ".join(map(str, it[1:])))]
+    members = {name: it for name, it in _parts(cls).items() if not is_derived(type(it).__name__)}
+    return [*_below((cls,), members, _STEPS, library), *_near(by_class.module_name(cls), library)]
 
 
-def _in_class(cls: type) -> Iterator[Place]:
-    for name, member in list(vars(cls).items()):
-        kind: Any = type(member)
-        if kind is _TABLE:
-            yield cls, name
-        elif kind is not FunctionType and defines(kind, "__get__") and not _CACHE.search(kind.__name__):
-            yield from ((cls, name, key) for key, it in _attributes(member).items() if type(it) is _TABLE)
+@functools.lru_cache(maxsize=1024)
+def _near(module: str, library: str) -> list[Place]:
+    """The tables of a module, and of the library's modules from which it has imported something."""
+    homes = {module} | {_home(it) for it in list(_parts(sys.modules.get(module)).values()) if _is_of(it, library)}
+    return [place for home in sorted(homes, key=lambda it: (it != module, it)) for place in _in_module(home, library)]
 
 
-def _in_module(cls: type) -> Iterator[Place]:
-    home = sys.modules.get(by_class.module_name(cls))
-    if tables := [name for name, it in _attributes(home).items() if type(it) is _TABLE]:
-        named: set[str] = set()
-        for member in list(vars(cls).values()):
-            for function in (member.fget, member.fset) if type(member) is property else (member,):
-                if type(function) is FunctionType:
-                    code_names(function.__code__, named)
-        yield from ((home, name) for name in tables if name in named)
+@functools.lru_cache(maxsize=4096)
+def _in_module(name: str, library: str) -> list[Place]:
+    module = sys.modules.get(name)
+    own = {key: it for key, it in dict(_parts(module)).items() if not is_a(it, type, FunctionType) or _home(it) == name}
+    return list(_below((module,), own, 2, library))
 
 
-def _attributes(holder: Any) -> dict[str, Any]:
-    try:
-        return dict(object.__getattribute__(holder, "__dict__"))
-    except (AttributeError, TypeError):
-        return {}
+def _below(place: Place, parts: Mapping[str, Any], steps: int, library: str) -> Iterator[Place]:
+    for name, it in list(parts.items()):
+        if type(name) is not str:
+            continue
+        if id(type(it)) in _TABLES:
+            yield *place, name
+        elif steps > 1 and (it.__closure__ if type(it) is FunctionType else _leads_on(it, library, is_global=is_a(place[0], ModuleType))):
+            yield from _below((*place, name), _parts(it), steps - 1, library)
+
+
+def _leads_on(it: Any, library: str, *, is_global: bool) -> bool:
+    if type(it) in ATOMS or is_a(it, ModuleType) or (is_a(it, type) and not is_global):
+        return False
+    return is_a(it, property, classmethod, staticmethod) or _is_of(it, library)
+
+
+def _is_of(it: Any, library: str) -> bool:
+    return _home(it).partition(".")[0].lstrip("_") == library.lstrip("_")
+
+
+def _home(it: Any) -> str:
+    if type(it) is FunctionType or is_a(it, ModuleType):
+        return str((it.__globals__ if type(it) is FunctionType else _parts(it)).get("__name__"))
+    return str(by_class.module_name(it if is_a(it, type) else type(it)))
+
+
+def _parts(holder: Any) -> Mapping[str, Any]:
+    """No code of the library runs, unless its class computes `__dict__`."""
+    cls = type(holder)
+    if cls is FunctionType:
+        return {name: it for name, cell in zip(holder.__code__.co_freevars, holder.__closure__ or ()) for it in gc.get_referents(cell)}
+    if cls is property:
+        return {"fget": holder.fget, "fset": holder.fset}
+    if cls is classmethod or cls is staticmethod:
+        return {"__func__": holder.__func__}
+    with suppress(Exception):
+        if isinstance(found := object.__getattribute__(holder, "__dict__"), Mapping):
+            return found
+    return {}
 
 
 def _table(place: Place) -> Any:
     """None if this version of the library has none there."""
     found, *names = place
-    with suppress(KeyError, TypeError):
-        for name in names:
-            found = vars(found)[name]
-    return found if type(found) is _TABLE else None
+    for name in names:
+        found = _parts(found).get(name)
+    return found if id(type(found)) in _TABLES else None
+
+
+def are_used(cls: Any) -> bool:
+    """Whether an instance has an entry now. Only then does the scanner leave the class to Python."""
+    return any(id(cls) in map(id, map(type, _members(table))) for table in map(_table, of(cls)) if table is not None)
+
+
+def _members(table: Any) -> Iterator[Any]:
+    if type(table) is _BY_ID:
+        return (obj for it in table.valuerefs() if type(it.key) is int and it.key == id(obj := it()))
+    return map(weakref.ref.__call__, list(table.data))
 
 
 def entries(obj: Any) -> list[tuple[Place, Any]]:
-    return [(place, table[obj]) for place in of(type(obj)) if (table := _table(place)) is not None and obj in table]
+    found: list[tuple[Place, Any]] = []
+    for place in of(type(obj)) if weakref.getweakrefcount(obj) else ():
+        if (table := _table(place)) is not None and (table.get(id(obj)) is obj if type(table) is _BY_ID else _has(table, obj)):
+            found.append((place, table[obj] if type(table) is _BY_KEY else None))
+    return found
+
+
+def _has(table: Any, obj: Any) -> bool:
+    try:
+        return obj in table
+    except Exception:  # noqa: BLE001 - the class may have its own hash
+        return False
 
 
 def put(obj: Any, found: list[tuple[Place, Any]]) -> None:
     for place, value in found:
-        if (table := _table(place)) is not None:
+        if type(table := _table(place)) is _SET:
+            table.add(obj)
+        elif type(table) is _BY_ID:
+            table[id(obj)] = obj
+        elif table is not None:
             table[obj] = value

@@ -10,6 +10,7 @@ import functools
 import sys
 import weakref
 from collections.abc import Collection, Iterable, Iterator
+from contextvars import ContextVar
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
@@ -52,6 +53,9 @@ def put(place: tuple[Path, Any, str, Any], value: Any, members: Collection[Any],
     holders.put(holder, how, key, value)
     if before is not MISSING and holders.is_same(how, before, value):
         return
+    if type(before) is ContextVar and ((row := rows.get(id(before))) is None or row.anchor is not None):
+        # The context would keep the earlier copy beside the new one, and a library may look for its variables there by name.
+        holders.put(before, holders.CONTEXT, None, MISSING)
     owners, names = [sys.modules[path[0]]], []
     for step, name in (*path[1], (how, key)):
         if step in (ATTRIBUTE, CELL):
