@@ -242,3 +242,16 @@ def test_a_class_is_pinned_if_one_of_its_helpers_does_not_load(tmp_path):
 def test_an_object_travels_whose_class_names_its_module_by_a_derived_text(tmp_path):
     source = "class Name(str): pass\nclass Function: pass\nFunction.__module__ = Name(__name__)"
     check_beside_plain([with_library(tmp_path, source), "it = lib.Function()", CRASH, "type(it) is lib.Function"])
+
+
+OF_FUNCTION = """
+def plot(): pass
+plot.style, plot.options = "light", {}
+def use(style): plot.style = style
+def configure(**options): plot.options.update(options)
+"""
+
+
+def test_options_in_the_attributes_of_a_function_travel(tmp_path):
+    show = "lib.plot.style, lib.plot.options"
+    check_beside_plain([with_library(tmp_path, OF_FUNCTION), "lib.use('dark')", MOVE, show, "lib.configure(size=3)", CRASH, show])

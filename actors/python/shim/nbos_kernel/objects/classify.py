@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from nbos_kernel.compat import c_types, cloudpickle
-from nbos_kernel.internal.objects import by_class, exports
+from nbos_kernel.internal.objects import by_class, covered, exports
 from nbos_kernel.internal.objects.by_class import module_name
 from nbos_kernel.objects.originals import ORIGINALS
 
@@ -155,7 +155,7 @@ def is_notebook_class(cls: type) -> bool:
         return False
     if module_name(cls) in cloudpickle.PICKLE_BY_VALUE_MODULES or cloudpickle.is_made_late(cls):
         return True
-    if exports.find(cls, module_name(cls)) is not None:
+    if exports.find(cls, module_name(cls)) is not None or covered.is_covered(cls):
         return False
     # A library may show it under another name than its own.
     return module_name(cls) == "__main__" or not any(value is cls for value in list(getattr(home, "__dict__", {}).values()))

@@ -27,7 +27,7 @@ from nbos_kernel.internal.encode import overwrites
 from nbos_kernel.internal.groups.walk import Facts, Walker
 from nbos_kernel.internal.kinds import additions, c_libraries, dictionaries, interned, protocol, queues, stamps, tls, unhooked, unowned  # noqa: F401 - the same
 from nbos_kernel.internal.kinds.identities import IDENTITIES, identity_of
-from nbos_kernel.internal.objects import exports, folding, layouts, orders, scanner, side_tables
+from nbos_kernel.internal.objects import covered, exports, folding, layouts, orders, scanner, side_tables
 from nbos_kernel.internal.objects.by_class import module_name
 from nbos_kernel.internal.objects.heap import Heap
 from nbos_kernel.internal.objects.loading import fill_queue
@@ -417,6 +417,8 @@ class StatePickler(cloudpickle_package.Pickler):
             return (found := exports.below_parent(cls, module_name(cls))) and (rebuild.singleton, found)
         if getattr(home, cls.__name__, None) is cls or cloudpickle.should_pickle_by_reference(cls):
             return None
+        if covered.is_covered(cls):
+            return covered.find, (module_name(cls), cls.__qualname__)
         name = next((name for name, value in list(vars(home).items()) if value is cls), None)
         found = (module_name(cls), name) if name is not None else exports.find(cls, module_name(cls))
         return found and (rebuild.singleton, found)

@@ -6,15 +6,14 @@ An instance's entries in these *side tables* count as its attributes. The tables
 from __future__ import annotations
 
 import functools
-import gc
 import sys
 import weakref
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
 from types import FunctionType, ModuleType
 from typing import Any
 
 from nbos_kernel.internal.objects import by_class
+from nbos_kernel.internal.objects.covered import parts_of
 from nbos_kernel.objects.classify import ATOMS, is_a, is_derived, is_notebook_class
 from nbos_kernel.objects.libraries import library_of
 
@@ -45,21 +44,21 @@ def of(cls: Any) -> tuple[Place, ...]:
 def _of_base(cls: type) -> list[Place]:
     if (library := library_of(cls)) is None or is_notebook_class(cls):
         return []
-    members = {name: it for name, it in _parts(cls).items() if not is_derived(type(it).__name__)}
+    members = {name: it for name, it in parts_of(cls).items() if not is_derived(type(it).__name__)}
     return [*_below((cls,), members, _STEPS, library), *_near(by_class.module_name(cls), library)]
 
 
 @functools.lru_cache(maxsize=1024)
 def _near(module: str, library: str) -> list[Place]:
     """The tables of a module, and of the library's modules from which it has imported something."""
-    homes = {module} | {_home(it) for it in list(_parts(sys.modules.get(module)).values()) if _is_of(it, library)}
+    homes = {module} | {_home(it) for it in list(parts_of(sys.modules.get(module)).values()) if _is_of(it, library)}
     return [place for home in sorted(homes, key=lambda it: (it != module, it)) for place in _in_module(home, library)]
 
 
 @functools.lru_cache(maxsize=4096)
 def _in_module(name: str, library: str) -> list[Place]:
     module = sys.modules.get(name)
-    own = {key: it for key, it in dict(_parts(module)).items() if not is_a(it, type, FunctionType) or _home(it) == name}
+    own = {key: it for key, it in dict(parts_of(module)).items() if not is_a(it, type, FunctionType) or _home(it) == name}
     return list(_below((module,), own, 2, library))
 
 
@@ -70,7 +69,7 @@ def _below(place: Place, parts: Mapping[str, Any], steps: int, library: str) -> 
         if id(type(it)) in _TABLES:
             yield *place, name
         elif steps > 1 and (it.__closure__ if type(it) is FunctionType else _leads_on(it, library, is_global=is_a(place[0], ModuleType))):
-            yield from _below((*place, name), _parts(it), steps - 1, library)
+            yield from _below((*place, name), parts_of(it), steps - 1, library)
 
 
 def _leads_on(it: Any, library: str, *, is_global: bool) -> bool:
@@ -85,30 +84,15 @@ def _is_of(it: Any, library: str) -> bool:
 
 def _home(it: Any) -> str:
     if type(it) is FunctionType or is_a(it, ModuleType):
-        return str((it.__globals__ if type(it) is FunctionType else _parts(it)).get("__name__"))
+        return str((it.__globals__ if type(it) is FunctionType else parts_of(it)).get("__name__"))
     return str(by_class.module_name(it if is_a(it, type) else type(it)))
-
-
-def _parts(holder: Any) -> Mapping[str, Any]:
-    """No code of the library runs, unless its class computes `__dict__`."""
-    cls = type(holder)
-    if cls is FunctionType:
-        return {name: it for name, cell in zip(holder.__code__.co_freevars, holder.__closure__ or ()) for it in gc.get_referents(cell)}
-    if cls is property:
-        return {"fget": holder.fget, "fset": holder.fset}
-    if cls is classmethod or cls is staticmethod:
-        return {"__func__": holder.__func__}
-    with suppress(Exception):
-        if isinstance(found := object.__getattribute__(holder, "__dict__"), Mapping):
-            return found
-    return {}
 
 
 def _table(place: Place) -> Any:
     """None if this version of the library has none there."""
     found, *names = place
     for name in names:
-        found = _parts(found).get(name)
+        found = parts_of(found).get(name)
     return found if id(type(found)) in _TABLES else None
 
 

@@ -307,15 +307,17 @@ class _Sorts(dict[type, bool]):
 
 def _has_state(function: FunctionType, name: Any, has_closures: bool) -> bool:
     """A constructor may draw ids from a count in its defaults or its closure, as that of a dataclass does."""
-    if (function.__closure__ and (has_closures or _has_methods(function)) or has_closures and _names_itself(function)) and _leads_on(name):
+    can_keep = function.__closure__ and (has_closures or _has_methods(function)) or has_closures and _has_attributes(function)
+    if can_keep and _leads_on(name):
         return True
     may_count = (has_closures or (type(name) is str and name == "__init__")) and (function.__defaults__ or function.__closure__)
     return bool(may_count) and holders.count_in(function) is not None
 
 
-def _names_itself(function: FunctionType) -> bool:
-    """Whether it may keep something in its own attributes."""
-    return function.__code__.co_name in function.__code__.co_names and library_of(function) is not None
+def _has_attributes(function: FunctionType) -> bool:
+    """Whether it has attributes of its library, or names itself and so may get some."""
+    may_have = function.__code__.co_name in function.__code__.co_names or any(map(_leads_on, vars(function)))
+    return may_have and library_of(function) is not None
 
 
 def _has_methods(function: FunctionType) -> bool:
@@ -342,7 +344,7 @@ def _parts(it: Any) -> list[tuple[str, Any]]:
     if cls in markers.CLASSES:
         return [(ATTRIBUTE, None)]  # a marker, which needs only a path
     if cls is FunctionType:
-        ways = (CELL, it.__closure__), (ATTRIBUTE, vars(it) if _names_itself(it) else None), (STATE, holders.count_in(it) and it)
+        ways = (CELL, it.__closure__), (ATTRIBUTE, vars(it) if _has_attributes(it) else None), (STATE, holders.count_in(it) and it)
         return [(how, live) for how, live in ways if live is not None]
     if cls is holders.CACHED:
         return [(RESULT, it)] if holders.keeps_result(it) else []
