@@ -20,14 +20,13 @@ import random
 import sys
 import threading
 import types
-import weakref
 from collections.abc import Callable
 from contextlib import suppress
 from types import FunctionType, ModuleType
 from typing import Any
 
 from nbos_kernel.compat import lazy_imports
-from nbos_kernel.internal.settings import contents
+from nbos_kernel.internal.settings import contents, odd_tables
 from nbos_kernel.objects.classify import ATOMS, FROZEN_DICT, is_a
 from nbos_kernel.objects.libraries import is_compiled_function, library_of
 from nbos_kernel.objects.originals import MISSING, ORIGINALS, key_of_attribute
@@ -43,11 +42,13 @@ STATE = "state"
 RESULT = "result"
 # The place is the content of an array, a frame or a stream, or the position of an iterator.
 DATA = "data"
+# The place is the order of a dictionary's keys.
+ORDER = "order"
 # The place is the length of a container that is too long for a copy. It never travels.
 LENGTH = "length"
 # The place is the number of times that cells have called a function which empties caches.
 CALLS = "calls"
-# The step leads through an object that cannot change, such as a tuple or a bound method, to a holder that can.
+# The step leads through an object that cannot change, such as a tuple, a bound method or a function's defaults, to a holder that can.
 LINK = "link"
 Step = tuple[str, Any]
 # A module, and the steps from there.
@@ -56,7 +57,7 @@ Path = tuple[str, tuple[Step, ...]]
 # Packages of the standard library in whose objects libraries keep options.
 _BAGS = frozenset({"types", "argparse", "collections", "_thread", "configparser", "queue"})
 _CONTAINERS = (dict, list, set, collections.deque)
-CACHED = type(functools.cache(int))
+CACHED = odd_tables.CACHED
 _COUNTS = frozenset(map(id, (itertools.count, types.MethodWrapperType)))
 _UNUSUAL = inspect.CO_VARARGS | inspect.CO_VARKEYWORDS | inspect.CO_GENERATOR | inspect.CO_COROUTINE
 _NO_ATTRIBUTES: Any = types.MappingProxyType({})
@@ -66,9 +67,10 @@ _PLAIN_SIZE = 1000
 FIRST_TOKENS: dict[Any, contextvars.Token[Any]] = {}
 # The values of `CALLS`, by the identity of the module or class, and the key.
 _CALLS: dict[tuple[int, str], Any] = {}
-# The attribute of each class of links. A tuple has its items, and a read-only view its table.
+# The attribute of each class of links. A tuple has its items, a property its functions, and a read-only view its table.
 LINKS: dict[type, str] = dict.fromkeys((types.MethodType, types.BuiltinMethodType, types.MethodWrapperType), "__self__")
 LINKS |= {functools.partial: "keywords", functools.singledispatchmethod: "dispatcher", types.MappingProxyType: "", FROZEN_DICT: ""}
+LINKS |= {classmethod: "__func__", staticmethod: "__func__", property: ""}
 # A longer tuple is data.
 _MOST_LINKS = 16
 
@@ -85,8 +87,8 @@ def text_of(path: Path) -> str:
 def _step_text(how: str, key: Any) -> str:
     if how in (ITEM, CELL, LINK):
         return f"[{_name_of(key)}]"
-    if how in (CONTEXT, RESULT):
-        return ".get()" if how == CONTEXT else "()"
+    if how in (CONTEXT, RESULT, ORDER):
+        return ".get()" if how == CONTEXT else "()" if how == RESULT else ".keys()"
     return "" if how in (CONTENT, STATE, DATA, LENGTH) else f".{key}" if how in (ATTRIBUTE, CALLS) else "." + ".".join(key)
 
 
@@ -197,6 +199,11 @@ def links(it: Any) -> dict[Any, Any]:
         return dict(enumerate(tuple.__iter__(it))) if tuple.__len__(it) <= _MOST_LINKS else {}
     if type(it) is FROZEN_DICT:
         return {key: value for key, value in it.items() if is_key(key)} if len(it) <= _MOST_LINKS else {}
+    if type(it) is property:
+        return {"fget": it.fget, "fset": it.fset}
+    if type(it) is FunctionType:
+        names = it.__code__.co_varnames[: it.__code__.co_argcount]
+        return dict(zip(reversed(names), reversed(it.__defaults__ or ()))) | (it.__kwdefaults__ or {})
     name = LINKS[type(it)]
     return {name: getattr(it, name, None) if name else gc.get_referents(it)[0]}
 
@@ -228,18 +235,6 @@ def keeps_result(it: Any) -> bool:
     return not (code.co_argcount or code.co_kwonlyargcount or code.co_flags & _UNUSUAL)
 
 
-def _put_result(cached: Any, value: Any) -> None:
-    """Only a call fills a cache, so the function has other code for a moment."""
-    cached.cache_clear()
-    if value is not MISSING:
-        function, code = cached.__wrapped__, cached.__wrapped__.__code__
-        function.__code__, function.__defaults__ = (lambda it: it).__code__, (value,)
-        try:
-            cached()
-        finally:
-            function.__code__, function.__defaults__ = code, None
-
-
 def is_of_numpy(cls: type) -> bool:
     """Whether it is one of numpy's two classes of random generators."""
     names = attributes(sys.modules.get("numpy.random"))
@@ -254,6 +249,8 @@ def get(holder: Any, how: str, key: Any) -> Any:
     """What is there, or MISSING. No code of the library runs."""
     try:
         if how == ATTRIBUTE:
+            if key == "__class__" and not is_a(holder, type, ModuleType):
+                return type(holder)
             slot = slots(type(holder)).get(key)
             return attributes(holder).get(key, MISSING) if slot is None else slot.__get__(holder)
         if how == CELL:
@@ -268,8 +265,10 @@ def get(holder: Any, how: str, key: Any) -> Any:
             return container_of(type(holder)).__len__(holder)
         if how == DATA:
             return contents.read(holder)
-        if type(holder) is weakref.WeakKeyDictionary:
-            return holder.data.get(key, MISSING)  # type: ignore[attr-defined]
+        if how == ORDER:
+            return tuple(filter(is_key, list(_table(holder).__iter__(holder))))
+        if how == ITEM and id(type(holder)) in odd_tables.CLASSES:
+            return odd_tables.get(holder, key)
         if how == RESULT:
             return result if holder.cache_info().currsize and is_holder(result := holder()) else MISSING
         if how == STATE and is_of_numpy(type(holder)):
@@ -304,21 +303,30 @@ def put(holder: Any, how: str, key: Any, value: Any) -> None:
         _CALLS[id(holder), key] = value
     elif how == DATA:
         contents.write(holder, value)
-    elif type(holder) is weakref.WeakKeyDictionary:
-        if (target := key()) is not None:
-            holder.pop(target, None) if value is MISSING else holder.update({target: value})
+    elif how == ORDER:
+        _reorder(holder, value)
     elif how == RESULT:
-        _put_result(holder, value)
+        odd_tables.fill(holder, {} if value is MISSING else {(): value})
+    elif how == ITEM and id(type(holder)) in odd_tables.CLASSES:
+        odd_tables.put(holder, key, value)
     elif how == CELL:
         holder.__closure__[key].cell_contents = value
     elif value is MISSING and get(holder, how, key) is MISSING:
         pass
-    elif how == ATTRIBUTE and (is_a(holder, type) or key in slots(type(holder))):
+    elif how == ATTRIBUTE and (is_a(holder, type) or key in slots(type(holder)) or key == "__class__"):
         base: Any = type if is_a(holder, type) else object
         base.__delattr__(holder, key) if value is MISSING else base.__setattr__(holder, key, value)
     else:
         table = attributes(holder) if how == ATTRIBUTE else holder
         _table(table).__delitem__(table, key) if value is MISSING else _table(table).__setitem__(table, key, value)
+
+
+def _reorder(table: Any, keys: tuple[Any, ...]) -> None:
+    """The keys that only this process has come first."""
+    for key in () if get(table, ORDER, None) == keys else keys:
+        if (value := get(table, ITEM, key)) is not MISSING:
+            put(table, ITEM, key, MISSING)
+            put(table, ITEM, key, value)
 
 
 def _empty(variable: contextvars.ContextVar[Any]) -> None:
@@ -334,7 +342,7 @@ def is_same(how: str, a: Any, b: Any) -> bool:
         return len(a) == len(b) and all(map(operator.is_, a, b))
     if type(a) is not type(b):
         return lazy_imports.has_become(a, b)
-    return a is b or (type(a) in ATOMS or how in (STATE, DATA)) and bool(a == b)
+    return a is b or (type(a) in ATOMS or how in (STATE, DATA, ORDER)) and bool(a == b)
 
 
 def is_holder(it: Any) -> bool:

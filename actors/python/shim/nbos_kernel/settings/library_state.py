@@ -11,8 +11,8 @@ from __future__ import annotations
 
 import collections
 import contextvars
+import enum
 import functools
-import inspect
 import os
 import pickle
 import sys
@@ -25,7 +25,7 @@ from types import FunctionType, ModuleType
 from typing import Any
 
 from nbos_kernel.compat import cloudpickle
-from nbos_kernel.internal.settings import caches, first_use, verdicts
+from nbos_kernel.internal.settings import caches, first_use, obstacles, verdicts
 from nbos_kernel.internal.settings.census import Change
 from nbos_kernel.internal.settings.held_code import Held
 from nbos_kernel.internal.settings.observer import Observer
@@ -56,8 +56,6 @@ STAYS = ".*"
 _MOST_MEANT, _MOST_OTHER = 500, 50
 # Each object that travels as a key is looked at after later cells, so a table with more of them pins its library.
 _MOST_KEYS = 100
-# A value that the cell has not meant to set travels up to this size.
-_MOST_BYTES = 1 << 18
 # How a member has its value: as it is, as a pickle of plain data, as the name of an attribute of a module, or not at all.
 _VALUE, _PICKLED, _NAMED, _NONE = "value", "pickled", "named", "none"
 # The value is a tuple with the id of the process, whose position follows.
@@ -199,7 +197,13 @@ class LibraryState(Setting):
     def _path_of(self, value: Any) -> Path | None:
         """The place in which every process has this object."""
         row = self._census.rows.get(id(value))
-        if row is None or row.anchor is not None or is_a(value, type, ModuleType) or type(value) is tuple or not row.is_attached():
+        if (
+            row is None
+            or row.anchor is not None
+            or is_a(value, type, ModuleType, enum.Enum)
+            or type(value) is tuple
+            or not row.is_attached()
+        ):
             return None
         return None if row.parent is None or holders.is_patched(row.parent.holder, row.parent.how, row.key) else row.path()
 
@@ -225,7 +229,7 @@ class LibraryState(Setting):
 
     def _describes_process(self, change: Change) -> bool:
         """A function is often cached because it asks the system."""
-        parts = verdicts.inside(change.now, self._is_old) if change.how == holders.RESULT else ()
+        parts = verdicts.inside(change.now, self._is_old) if type(change.holder) is holders.CACHED else ()
         return not {os.getpid(), os.uname().nodename}.isdisjoint(it for it in parts if type(it) in (int, str))
 
     def _share(self, path: Path | None) -> None:
@@ -269,6 +273,9 @@ class LibraryState(Setting):
             if counts[id(change.holder)] <= _MOST_OTHER and verdicts.is_numbering(change):
                 self._add(change.library, change, Verdict.GIVEN).is_counter = True
                 continue
+            if verdicts.is_by_address(change, cell):
+                self.stay(change.library, f"{holders.text_of(change.path)} has the address of an object as a key")
+                continue
             if idle[root_of(change)] > _MOST_OTHER and change.place not in stored and not cell.is_in(change):
                 continue
             verdict = verdicts.judge(change, cell, self._is_old)
@@ -295,6 +302,7 @@ class LibraryState(Setting):
                 if row.anchor is None or verdict >= Verdict.GIVEN:
                     yield first_use.anchored(change), verdict
                 is_asked_for = change.how not in (ITEM, CONTENT) or cell.has(change.key) or id(change.now) in census.results
+                is_asked_for |= type(change.holder) is holders.CACHED and row.key in cell.names
                 if verdict <= Verdict.ALONG and (is_asked_for or change.place in cell.installed):
                     changes += census.since_result(rows := census.follow(change))
                     yield from first_use.changes(change, rows, cell, self._is_old)
@@ -361,25 +369,14 @@ class LibraryState(Setting):
         return is_new and keys[id(change.holder)] <= _MOST_KEYS and type(change.key) is not tuple and not self._is_old(change.key)
 
     def _why_it_stays(self, change: Change, verdict: Verdict, *, has_key: bool) -> str | None:
-        if not has_key and change.now is not MISSING:
-            return f"{holders.text_of(change.path)} has a key that means nothing in another process"
-        if Context.has_older_nodes and holders.RESULT in (change.how, *dict(change.path[1])):
-            return f"{holders.text_of(change.path)} is kept by a cached function"
-        if verdicts.is_mirror(change):
-            return f"{holders.text_of(change.path)} is kept in compiled code too"
+        if why := obstacles.of_place(change, has_key=has_key):
+            return why
         if change.now is MISSING or self._name_of(change.now, change.path, change.key) is not None:
             return None
         apart, objects = self._apart(), self._observer.evidence.objects
         parts = verdicts.inside(change.now, lambda it: self._is_old(it) or id(it) in apart or id(it) in objects)
-        if verdict < Verdict.MEANT and (len(parts) >= verdicts.MOST_INSIDE or sum(map(_bytes_of, parts)) > _MOST_BYTES):
-            return "it is large"
-        if verdict < Verdict.MEANT and any(
-            type(it) not in ATOMS and type(inspect.getattr_static(type(it), "__del__", None)) is FunctionType and id(it) not in apart
-            for it in parts
-        ):
-            return "the end of a copy could free what the original needs"
-        if (constant := verdicts.drawn_constant(parts, change.library)) is not None:
-            return f"it depends on {constant}, which each process draws anew"
+        if why := obstacles.of_value(parts, change.library, verdict, apart):
+            return why
         # A copy of one of the library's objects would not be the one that its code compares with.
         for it in parts[1:]:
             if id(it) not in self._paths and id(it) not in apart:
@@ -530,6 +527,9 @@ class LibraryState(Setting):
             left = len(self._waiting)
             for member in list(self._waiting):
                 self.install(member, self._members[member])
+        for member, it in self._places.items():
+            if it.how == holders.ORDER and member in self._members:  # the entries may have come after their order
+                holders.put(it.holder, it.how, it.key, self._members[member][-1])
         self._context = contextvars.copy_context()
         listed = {name: entry for name, entry in BOOK.received() if entry["kind"] == "library"}
         # An entry of this host is said to have ended when its object is not here; `_own` knows better.
@@ -591,10 +591,3 @@ class LibraryState(Setting):
 def _has_key(change: Change) -> bool:
     """Whether another process finds the entry. A glance reports only what the notebook has registered, whose key travels with the entry."""
     return change.row is None or holders.is_key(change.key)
-
-
-def _bytes_of(it: Any) -> int:
-    is_array = is_a(it, *(getattr(sys.modules.get(home), name, memoryview) for home, name in (("numpy", "ndarray"), ("torch", "Tensor"))))
-    if type(it) in (list, set, dict):
-        return 8 * len(it)
-    return len(it) if type(it) in (str, bytes, bytearray) else it.nbytes if is_array else 0

@@ -8,14 +8,13 @@ from __future__ import annotations
 
 import functools
 import sys
-import weakref
 from collections.abc import Collection, Iterable, Iterator
 from contextvars import ContextVar
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 from nbos_kernel.internal.objects.by_class import module_name
-from nbos_kernel.internal.settings import verdicts, writers
+from nbos_kernel.internal.settings import odd_tables, verdicts, writers
 from nbos_kernel.internal.settings.census import Change, Row
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.originals import MISSING
@@ -24,7 +23,6 @@ from nbos_kernel.settings import holders, statements
 from nbos_kernel.settings.holders import ATTRIBUTE, CALLS, CELL, Path
 
 CLEAR = "cache_clear"
-_WEAK = (weakref.WeakKeyDictionary, weakref.WeakValueDictionary, weakref.WeakSet)
 _NEW_TABLES = frozenset({"BUILD_MAP", "BUILD_LIST"})
 # This value of a reset means that it empties a table.
 _EMPTY = object()
@@ -70,7 +68,7 @@ def put(place: tuple[Path, Any, str, Any], value: Any, members: Collection[Any],
             continue
         elif constant is not _EMPTY:
             holders.put(owner, *where, constant)
-        elif type(it) in _WEAK or holders.container_of(type(it)):
+        elif id(type(it)) in odd_tables.WEAK or holders.container_of(type(it)):
             # A setter that empties a table from the import also fills it again, which is not repeated here.
             if (row := rows.get(id(it))) is None or row.anchor is not None or not row.began_filled:
                 it.clear()

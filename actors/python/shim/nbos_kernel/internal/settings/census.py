@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import collections
 import contextvars
+import enum
 import functools
 import gc
 import itertools
@@ -24,12 +25,12 @@ from typing import Any, NamedTuple
 from nbos_kernel.compat import tables
 from nbos_kernel.compat.numpy import global_generator
 from nbos_kernel.internal.objects import markers, scanner
-from nbos_kernel.internal.settings import contents
+from nbos_kernel.internal.settings import contents, leads, odd_tables
 from nbos_kernel.objects.classify import ATOMS, allows_weak_references, is_a
 from nbos_kernel.objects.libraries import KNOWN, library_of
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.settings import collector, holders
-from nbos_kernel.settings.holders import ATTRIBUTE, CELL, CONTENT, CONTEXT, DATA, ITEM, LENGTH, LINK, RESULT, STATE, Path
+from nbos_kernel.settings.holders import ATTRIBUTE, CELL, CONTENT, CONTEXT, DATA, ITEM, LENGTH, LINK, ORDER, RESULT, STATE, Path
 from nbos_kernel.settings.modules import is_made_here, is_own_module
 
 # A longer table is data. The objects in it are not observed, and beyond the second length only its length is.
@@ -38,12 +39,10 @@ _LONG, _TOO_LONG = 2000, 50_000
 _MOST_LATE = 300
 # Holders so far below a module, or below such an object, are still observed.
 _DEEPEST = 6
-_TABLES = frozenset({dict, list, set, collections.OrderedDict, collections.defaultdict})
 _WITH_DATA, _OF_TABLES = (DATA, LENGTH), (ITEM, CONTENT)
-_WEAK = weakref.WeakKeyDictionary
 # An instance of these classes is no holder of options, but may get a row.
-_OTHERS = frozenset(
-    map(id, (tuple, *markers.CLASSES, itertools.count, MethodWrapperType, functools.partial, map, GeneratorType, holders.CACHED, _WEAK))
+_OTHERS = odd_tables.CLASSES.union(
+    map(id, (tuple, *markers.CLASSES, itertools.count, MethodWrapperType, functools.partial, map, GeneratorType))
 )
 
 
@@ -61,7 +60,9 @@ class Row:
     anchor: tuple[Row, Any] | None
     # The class that the holder had at first.
     cls: type
-    # The older keys have another order now, which no change carries.
+    # The class that the holder had at the last comparison, if that was another one.
+    later_class: type | None = None
+    # The keys have another order now than their arrival would give them.
     is_reordered: bool = False
     # The table had entries when it joined the census.
     began_filled: bool = False
@@ -152,18 +153,22 @@ class Census:
                 if vars(module).get("__name__") == name and not is_own_module(name, module):
                     self._walk(self._imported[library], None, name, module, None)
             elif type(module) is ModuleType and name != "__main__" and name.partition(".")[0] in KNOWN:
-                self._foreign |= {id(it): it for it in list(vars(module).values()) if type(it) in _TABLES}
+                self._foreign |= {id(it): it for it in list(vars(module).values()) if type(it) in leads.TABLES}
             self._modules.add(name)
         self._follow_links()
 
     def _follow_links(self) -> None:
         links, self._links, known, is_holder = self._links, [], self.rows, self._is_holder
         for block, parent, name, link in links:
-            behind = holders.links(link)
-            for key, it in behind.items():
-                is_new = is_holder[type(it)] and id(it) not in known and id(type(it)) not in _OTHERS and not is_a(it, type)
-                if (is_new or (type(it) is FunctionType and _has_methods(it))) and _leads_on(name):
-                    self._walk(block, Row(parent, name, link, LINK, None, behind, None, type(link)), key, it, None)
+            behind, is_function = holders.links(link), type(link) is FunctionType
+            for key, it in behind.items() if is_function or leads.is_ordinary(name) else ():
+                if type(it) is FunctionType:
+                    is_new = not is_function and bool(it.__closure__ or it.__dict__) and leads.has_state(it, name, has_closures=False)
+                else:
+                    is_new = is_holder[type(it)] and id(it) not in known and id(type(it)) not in _OTHERS and not is_a(it, type)
+                if is_new or (type(it) is FunctionType and not is_function and leads.has_table_as_default(it)):
+                    row = Row(parent, name, link, LINK, None, behind, None, type(link))
+                    self._walk(block, row, key, it, None) if is_new else links.append((block, row, key, it))
         self._links.clear()
 
     def extend_by_attributes(self, packages: Container[str]) -> list[Row]:
@@ -190,7 +195,9 @@ class Census:
     def follow(self, change: Change, *, is_imported: bool = False) -> list[Row]:
         """Observes the new value of a place. Every process has a value that `is_imported`."""
         row, value = change.row, change.now
-        if row is None or not self._is_holder[type(value)] or not _leads_on(change.key) or len(row.copy) > _LONG:
+        if row is None or change.how == ORDER or not self._is_holder[type(value)]:
+            return []
+        if not leads.is_ordinary(change.key) or len(row.copy) > _LONG:
             return []
         anchor = row.anchor or (None if is_imported and row.how != CONTENT else (row, change.key))
         block = self._imported[change.library] if is_imported else self._late.setdefault(change.place, _Block())
@@ -287,47 +294,26 @@ class Census:
                         if (cls := type(value)) is FunctionType:
                             # Most values are plain methods, for which a call would take most of the time.
                             may_lead = has_closures or value.__closure__ or (type(name) is str and name == "__init__")
-                            if may_lead and id(value) not in known and _has_state(value, name, has_closures):
+                            if may_lead and id(value) not in known and leads.has_state(value, name, has_closures=has_closures):
                                 work.append((row, name, value, anchor, depth + 1))
+                            if (value.__defaults__ or value.__kwdefaults__) and anchor is None and leads.has_table_as_default(value):
+                                self._links.append((block, row, name, value))
                         elif cls not in ATOMS:
                             if anchor is None and (cls in holders.LINKS or issubclass(cls, tuple)):
                                 self._links.append((block, row, name, value))
-                            if is_holder[cls] and id(value) not in known and (cls is not tuple or anchor) and _leads_on(name):
-                                work.append((row, name, value, anchor, depth + 1))
+                            if is_holder[cls] and id(value) not in known and (cls is not tuple or anchor):
+                                if leads.is_ordinary(name) or leads.is_special_table(it, name, value):
+                                    work.append((row, name, value, anchor, depth + 1))
         _sign_new(block)
 
 
 class _Sorts(dict[type, bool]):
     def __missing__(self, cls: type) -> bool:
         found = id(cls) in _OTHERS or issubclass(cls, type) or holders.holds(cls) or contents.access_to(cls) is not None
+        found = found or (library_of(cls) is not None if issubclass(cls, enum.Enum) else leads.is_tool(cls))
         if not is_made_here(cls):
             self[cls] = found
         return found
-
-
-def _has_state(function: FunctionType, name: Any, has_closures: bool) -> bool:
-    """A constructor may draw ids from a count in its defaults or its closure, as that of a dataclass does."""
-    can_keep = function.__closure__ and (has_closures or _has_methods(function)) or has_closures and _has_attributes(function)
-    if can_keep and _leads_on(name):
-        return True
-    may_count = (has_closures or (type(name) is str and name == "__init__")) and (function.__defaults__ or function.__closure__)
-    return bool(may_count) and holders.count_in(function) is not None
-
-
-def _has_attributes(function: FunctionType) -> bool:
-    """Whether it has attributes of its library, or names itself and so may get some."""
-    may_have = function.__code__.co_name in function.__code__.co_names or any(map(_leads_on, vars(function)))
-    return may_have and library_of(function) is not None
-
-
-def _has_methods(function: FunctionType) -> bool:
-    """Whether a function has others as attributes, which can change its closure, as those of ``singledispatch`` do."""
-    return any(type(it) is FunctionType and name != "__wrapped__" for name, it in list(vars(function).items()))
-
-
-def _leads_on(key: Any) -> bool:
-    """Special attributes belong to Python and to metaclasses."""
-    return key[:2] != "__" or key[-2:] != "__" if type(key) is str else holders.is_key(key)
 
 
 def _parts(it: Any) -> list[tuple[str, Any]]:
@@ -344,15 +330,17 @@ def _parts(it: Any) -> list[tuple[str, Any]]:
     if cls in markers.CLASSES:
         return [(ATTRIBUTE, None)]  # a marker, which needs only a path
     if cls is FunctionType:
-        ways = (CELL, it.__closure__), (ATTRIBUTE, vars(it) if _has_attributes(it) else None), (STATE, holders.count_in(it) and it)
+        ways = (CELL, it.__closure__), (ATTRIBUTE, vars(it) if leads.has_attributes(it) else None), (STATE, holders.count_in(it) and it)
         return [(how, live) for how, live in ways if live is not None]
     if cls is holders.CACHED:
-        return [(RESULT, it)] if holders.keeps_result(it) else []
+        return [(RESULT, it)] if holders.keeps_result(it) else [(ITEM, (it, odd_tables.table_of(it)))] if leads.may_keep_objects(it) else []
     if cls is contextvars.ContextVar:
         return [(CONTEXT, it)]
-    if cls is _WEAK:
+    if id(cls) in odd_tables.WEAK:
         return [(ITEM, it.data)] if len(it.data) <= _LONG else []
-    if contents.access_to(cls) is not None:
+    if issubclass(cls, enum.Enum) and all(str(name)[-1:] == "_" for name in holders.attributes(it)):
+        return []  # those attributes are Python's own
+    if contents.access_to(cls) is not None and holders.count_in(it) is None:
         return [] if contents.read(it) is MISSING else [(DATA, it)]
     if id(cls) in _OTHERS:
         return [] if holders.count_in(it) is None else [(STATE, it)]
@@ -360,6 +348,8 @@ def _parts(it: Any) -> list[tuple[str, Any]]:
         return [] if it is vars(random)["seed"].__self__ or it is global_generator() else [(STATE, it)]
     base = holders.container_of(cls)
     found = [(LENGTH if base.__len__(it) > _TOO_LONG else ITEM if base is dict else CONTENT, it)] if base else []
+    if issubclass(cls, collections.OrderedDict):
+        found = [(found[0][0], (it,))]  # only its referents show its order
     if issubclass(cls, random.Random):
         found.append((STATE, it))
     if type(own := holders.attributes(it)) is dict:
@@ -374,9 +364,10 @@ def places_in(holder: Any) -> Iterator[tuple[str, Any, Any]]:
 
 
 def _copy(holder: Any, how: str, live: Any) -> dict[Any, Any]:
-    if type(holder) is _WEAK:
-        # The table's own references have a callback, which could not travel.
-        return {weakref.ref(key): value for it, value in list(live.items()) if (key := it()) is not None}
+    if how == ITEM and type(holder) is holders.CACHED:
+        return {key: it for key, it in odd_tables.entries(holder).items() if leads.is_kept_object(it) and holders.is_key(key)}
+    if id(type(holder)) in odd_tables.WEAK:
+        return odd_tables.entries(holder)
     if type(live) is dict and how != LENGTH:
         return live.copy()
     if type(live) is list and how == CONTENT:
@@ -384,7 +375,8 @@ def _copy(holder: Any, how: str, live: Any) -> dict[Any, Any]:
     if how == ATTRIBUTE and type(live) is tuple:
         return dict(live[1])
     if how == ITEM:
-        return dict(dict.items(live))
+        found = dict(dict.items(holder))
+        return found if live is holder else {key: found[key] for key in collections.OrderedDict.__iter__(holder) if key in found} | found
     keys = range(len(live)) if how == CELL else holders.slots(type(holder)) if how == ATTRIBUTE else (None,)
     return {key: holders.get(holder, how, key) for key in keys}
 
@@ -394,16 +386,33 @@ def _differences(row: Row) -> Iterator[Change]:
     with suppress(Exception):
         if row.how == ATTRIBUTE and type(row.live) is tuple:
             row.live = row.holder, holders.attributes(row.holder)
-        if row.how == ITEM and row.live is row.holder and dict.__len__(row.live) > _TOO_LONG:
+            if (cls := row.later_class or row.cls) is not type(row.holder):
+                row.later_class = type(row.holder)
+                yield row.change("__class__", cls)
+        if row.how == ITEM and row.live is not None and is_a(row.holder, dict) and dict.__len__(row.holder) > _TOO_LONG:
             row.how, row.copy = LENGTH, {None: len(row.copy)}
         if row.live is not None:
             before, now, path = row.copy, _copy(row.holder, row.how, row.live), row.path()
+            if row.how == ITEM and _is_mere_cache(row.holder, now):
+                row.live, now = None, {}
             row.copy = now
-            row.is_reordered |= row.how == ITEM and not all(map(operator.is_, filter(now.__contains__, before), now))
+            if row.how == ITEM and is_a(row.holder, dict) and not all(map(operator.is_, filter(now.__contains__, before), now)):
+                row.is_reordered = True
+                if len(now) <= _LONG:
+                    yield Change(
+                        path, row.holder, ORDER, None, tuple(filter(holders.is_key, before)), holders.get(row.holder, ORDER, None), row
+                    )
             for key in before | now:
                 old, new = before.get(key, MISSING), now.get(key, MISSING)
                 if old is not new and not holders.is_same(row.how, old, new):
                     yield Change(path, row.holder, row.how, key, old, new, row)
+
+
+def _is_mere_cache(table: Any, entries: dict[Any, Any]) -> bool:
+    """Such a table changes all the time, and each change would cost a copy."""
+    if type(table) is holders.CACHED:
+        return (size := table.cache_info().currsize) > _MOST_LATE or (size > 0 and not entries)
+    return len(entries) > _LONG and type(table) in (odd_tables.SET, odd_tables.BY_VALUE)
 
 
 def _sign_new(block: _Block) -> None:

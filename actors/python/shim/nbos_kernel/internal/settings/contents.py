@@ -14,8 +14,10 @@ import operator
 import pickle
 import sys
 from collections.abc import Callable
+from types import GeneratorType
 from typing import Any, NamedTuple
 
+from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.originals import MISSING
 
 # Each comparison reads all contents, so larger objects are left out.
@@ -87,6 +89,25 @@ def _position_in(cycle: Any) -> int:
     return -1 - next(at for at in range(len(seen)) if all(map(operator.is_, coming, itertools.chain(seen[at:], seen))))
 
 
+def _position_of(generator: Any) -> Any:
+    """This value only shows a change. It cannot be written."""
+    parts = gc.get_referents(generator, generator.gi_frame)  # the frame has the variables in Python 3.10
+    values = (repr(it) if type(it) in ATOMS else read(it) if type(it) is not GeneratorType else None for it in parts)
+    return generator.gi_frame and (generator.gi_frame.f_lasti, *values)
+
+
+def _write_decimals(context: Any, content: bytes) -> None:
+    other = pickle.loads(content)
+    for name in ("prec", "rounding", "Emin", "Emax", "capitals", "clamp", "traps"):
+        setattr(context, name, getattr(other, name))
+
+
+def _options_of_decimals(context: Any) -> bytes:
+    """The flags are left out, because every calculation may set them."""
+    (copy := context.copy()).clear_flags()
+    return pickle.dumps(copy)
+
+
 _BYTES = Access(_is_small, bytes, _replace)
 _STREAM = Access(lambda it: it.tell() <= _MOST_BYTES, lambda it: it.__getstate__()[:-1], _write_stream)
 _ITERATOR = Access(lambda it: operator.length_hint(it) <= _MOST_ITEMS, operator.length_hint, _advance)
@@ -96,9 +117,11 @@ _OF_PYTHON = {
     **dict.fromkeys(map(id, (bytearray, array.array)), _BYTES),
     **dict.fromkeys(map(id, (io.StringIO, io.BytesIO)), _STREAM),
     **dict.fromkeys(map(id, map(type, (*map(iter, _ORDERED), *map(reversed, _ORDERED)))), _ITERATOR),
+    id(GeneratorType): Access(lambda _: True, _position_of, lambda *_: None),
     id(itertools.cycle): Access(lambda it: len(_seen_by(it)) <= _MOST_ITEMS, _position_in, _advance),
 }
 _ARRAY = Access(
     lambda it: it.nbytes <= _MOST_BYTES and it.flags.writeable and not it.dtype.hasobject, lambda it: it.tobytes(), _write_array
 )
 _OF_LIBRARIES = {"ndarray": ("numpy", _ARRAY), "DataFrame": ("pandas", _FRAME), "Series": ("pandas", _FRAME)}
+_OF_LIBRARIES["Context"] = "decimal", Access(lambda _: True, _options_of_decimals, _write_decimals)

@@ -109,7 +109,7 @@ class LateTables:
 
 
 def _looks_up_by_itself(cls: type) -> bool:
-    return all(type(inspect.getattr_static(cls, it)) is FunctionType for it in ("__getitem__", "__len__"))
+    return issubclass(cls, dict) and all(type(inspect.getattr_static(cls, it)) is FunctionType for it in ("__getitem__", "__len__"))
 
 
 def _is_set_in(row: Row, cell: Evidence) -> bool:

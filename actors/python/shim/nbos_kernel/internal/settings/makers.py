@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
-from nbos_kernel.internal.settings import verdicts
+from nbos_kernel.internal.settings import leads, verdicts
 from nbos_kernel.internal.settings.own_code import Piece
 from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.objects.libraries import library_of
@@ -30,9 +30,9 @@ def reached(pieces: list[Piece], is_observed: Callable[[Any], bool]) -> list[Cod
     """A loop without calls is slow under a profile function and never uses up its events. So beside a loop, only named makers count."""
     work = [it for code, space, _ in pieces for it in _named(code, space, None, is_observed)]
     goes_on = all(_LOOPS.isdisjoint(it.code.co_code[::2]) for it in pieces)
-    found, seen = [], set[int]()
+    found, seen, named = [], set[int](), {id(it) for it, _ in work if goes_on}
     for member, owner in work:
-        is_waiting = type(member) is functools.cached_property or (holders.keeps_result(member) and not member.cache_info().currsize)
+        is_waiting = type(member) is functools.cached_property or (type(member) is holders.CACHED and _may_make(member, named))
         for function in holders.functions_of(member.func if type(member) is functools.cached_property else member):
             if len(seen) < _MOST and id(code := function.__code__) not in seen and library_of(function) is not None:
                 seen.add(id(code))
@@ -40,6 +40,16 @@ def reached(pieces: list[Piece], is_observed: Callable[[Any], bool]) -> list[Cod
                 found += [code] if is_waiting or (is_short and _fills(function, owner)) else []
                 work += _named(code, function.__globals__, owner, is_observed) if is_short and goes_on else ()
     return found
+
+
+def _may_make(cached: Any, named: set[int]) -> bool:
+    """A cached function with parameters counts only if it is `named`, or names a class of objects that can change."""
+    if holders.keeps_result(cached):
+        return not cached.cache_info().currsize
+    functions = holders.functions_of(cached)[:1] if leads.may_keep_objects(cached) else ()
+    short = [it for it in functions if len(it.__code__.co_names) <= _SHORT]
+    values: Iterator[Any] = (it.__globals__.get(name) for it in short for name in it.__code__.co_names)
+    return id(cached) in named or any(is_a(it, type) and holders.holds(it) and not holders.is_value(it) for it in values)
 
 
 def called_by(roots: list[tuple[Any, Any]], is_observed: Callable[[Any], bool]) -> set[CodeType]:

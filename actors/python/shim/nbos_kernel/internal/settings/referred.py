@@ -113,8 +113,6 @@ class Referred:
                 return {}
             if row.is_reordered or (library_of(it) is not None and row.how != STATE and not layouts.is_all_python(type(it))):
                 return {}
-            if is_a(it, collections.OrderedDict):
-                return {}  # the census does not see its order
             found[REFERRED + tag] = it
             for how, key, value in places_in(it):
                 if how == STATE and value is MISSING:

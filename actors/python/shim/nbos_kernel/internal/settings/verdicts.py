@@ -10,15 +10,14 @@ import pathlib
 import queue
 import re
 import sys
-import weakref
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field
-from types import BuiltinFunctionType, CodeType, FunctionType, MethodDescriptorType, MethodType, ModuleType
+from types import BuiltinFunctionType, CodeType, FunctionType, GeneratorType, MethodDescriptorType, MethodType, ModuleType
 from typing import Any
 
 from nbos_kernel.internal.objects.bindings import binder_of
 from nbos_kernel.internal.objects.by_class import module_name
-from nbos_kernel.internal.settings import writers
+from nbos_kernel.internal.settings import leads, odd_tables, writers
 from nbos_kernel.internal.settings.census import Change, Row
 from nbos_kernel.objects.classify import ATOMS, HEAP_TYPE, defines, is_a, referents
 from nbos_kernel.objects.kind import known
@@ -26,7 +25,7 @@ from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.settings import holders, statements
-from nbos_kernel.settings.holders import ATTRIBUTE, CELL, CONTENT, CONTEXT, ITEM
+from nbos_kernel.settings.holders import ATTRIBUTE, CELL, CONTENT, CONTEXT, ITEM, LINK, ORDER
 from nbos_kernel.settings.modules import is_made_here
 
 # Byte code does not show a cache that is filled through an alias, or that a flag stands for work in compiled code.
@@ -39,6 +38,7 @@ _LARGEST = 1e9
 MOST_INSIDE, _MOST_NEAR = 2000, 100
 # A module with more own changes in one cell is preparing itself.
 _MUCH_WORK = 200
+_MAKERS = frozenset({"__init__", "__new__"})
 
 
 class Verdict(enum.IntEnum):
@@ -103,20 +103,27 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
         # A generator of numpy draws samples, and has often got its seed at the import.
         is_seeded = is_seeded or (holders.is_of_numpy(type(holder)) and change.row is not None and change.row.anchor is None)
         return Verdict.MEANT if is_seeded and not is_fresh and not Context.has_older_nodes else Verdict.OWN
-    if how == holders.RESULT:
+    if type(holder) is holders.CACHED:
         return Verdict.OWN
     if how == holders.DATA:
         is_late = change.row is not None and change.row.anchor is not None
         is_needed = not is_late or not cell.names.isdisjoint(it.key for it in _upwards(change.row) if type(it.key) is str)
+        if type(holder) is GeneratorType:
+            return Verdict.MEANT if not is_late and _is_drawn_by(change, cell) else Verdict.OWN
         return Verdict.GIVEN if is_needed and not is_fresh and not Context.has_older_nodes else Verdict.OWN
     if how == ITEM and holders.count_of(now) is not None and not is_fresh:
         return Verdict.MEANT
     if how == ITEM and type(now) is contextvars.ContextVar and now in contextvars.copy_context() and not is_fresh:
         return Verdict.GIVEN
     rows = list(_upwards(change.row))
-    is_table = how in (ITEM, CONTENT)
+    is_table = how in (ITEM, CONTENT, ORDER)
     above = [it.key for it in rows if it.parent is not None and it.parent.how == ATTRIBUTE and not is_a(it.holder, type)]
-    if how == ATTRIBUTE and (type(key) is not str or key[:2] == "__" and before is MISSING):
+    if how == ATTRIBUTE and type(key) is str and key == "__class__":
+        # Most objects that change their class are stand-ins, which load the real thing in every process.
+        return Verdict.MEANT if _is_for_effect(change, rows, cell, writers_of(change).setters) else Verdict.OWN
+    if how == ATTRIBUTE and (
+        type(key) is not str or key[:2] == "__" and before is MISSING and cell.names.isdisjoint(writers_of(change).takers)
+    ):
         return Verdict.OWN
     if how == ATTRIBUTE and is_a(now, type) and binder_of(now) and now.__name__ == key and is_a(holder, type) and before is MISSING:
         return Verdict.OWN  # nanobind makes the class of an iterator at its first use
@@ -135,7 +142,17 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
     if is_table and any(_is_compiled_on_demand(it.holder, change.library) for it in rows):
         return Verdict.CACHE
     name, code = _writers(change, rows)
-    if type(holder) is weakref.WeakKeyDictionary:
+    if how == ORDER:
+        is_set = name in cell.names or id(holder) in cell.objects or _is_for_effect(change, rows, cell, code.users)
+        return Verdict.OWN if is_fresh or Context.has_older_nodes else Verdict.GIVEN if is_set else Verdict.ALONG
+    if id(type(now)) in odd_tables.WEAK and type(before) is not type(now) and not is_named_as_own(name) and not is_fresh:
+        if any(id(odd_tables.target(now, *it)) in cell.objects for it in odd_tables.entries(now).items() if type(now) is odd_tables.SET):
+            return Verdict.GIVEN  # the library has made the set for its first member
+    if type(holder) in (odd_tables.SET, odd_tables.BY_VALUE):
+        # The entries that a constructor makes travel with their objects.
+        is_set = id(odd_tables.target(holder, key, now)) in cell.objects and not cell.names.isdisjoint({name, *code.takers} - _MAKERS)
+        return Verdict.MEANT if is_set and not is_fresh and not Context.has_older_nodes and not _is_of_process(key) else Verdict.OWN
+    if type(holder) is odd_tables.BY_KEY:
         # Most weak tables are caches, or notes on the library's own objects.
         is_set = id(key()) in cell.objects and not cell.names.isdisjoint((name, *code.setters))
         # A list of the notebook's functions under a class has its listeners.
@@ -199,6 +216,8 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
         return Verdict.LIKELY if code.setters and type(now) in ATOMS else Verdict.OWN
     top = rows[-2].key if len(rows) > 1 else key
     is_near = not cell.names.isdisjoint(it.co_name for it in writers.users((change.path[0],), top)) or not cell.names.isdisjoint(code.users)
+    if any(leads.is_tool(it.cls) for it in rows):
+        return Verdict.GIVEN if _is_tool_set(change, rows, cell) else Verdict.OWN
     is_public = how == ATTRIBUTE and before is not MISSING and "._" not in holders.text_of(holders.below(change.path, how, key))
     is_of_thread = how == CONTEXT or holders.is_local(holder)
     if is_called or is_given and (is_near or is_named) or is_public and (is_named or len(rows) == 1) or is_of_thread and is_near:
@@ -220,6 +239,37 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
         return Verdict.ALONG
     is_small = now is MISSING or holders.is_plain(added) or ends(now)
     return Verdict.LIKELY if is_small or not is_new or code.setters and not is_table or how == CONTEXT else Verdict.ALONG
+
+
+def _is_for_effect(change: Change, rows: list[Row], cell: Evidence, names: set[str]) -> bool:
+    """Whether the cell names one of these functions of the place, and that function has no result."""
+    called = (names & cell.names) - _MAKERS
+    codes = (it for home in _homes(change, rows) for it in writers.codes_of(home) if it.co_name in called)
+    return bool(called) and not Context.has_older_nodes and any(map(statements.returns_nothing, codes))
+
+
+def _is_tool_set(change: Change, rows: list[Row], cell: Evidence) -> bool:
+    """Only the standard library writes into a tool. So the cell has to name it, or a function that does more than to test it."""
+    at = max(at for at, it in enumerate(rows) if leads.is_tool(it.cls))
+    place, above = rows[at + 1].change(rows[at].key), rows[at + 1 :]
+    name, _ = _writers(place, above)
+    codes = writers.users(_homes(place, above), name)
+    users = {it.co_name for it in codes if "use" in writers.in_function(it, name, is_table=False).ends}
+    is_named = name in cell.names or id(rows[at].holder) in cell.objects
+    return not is_named_as_own(name) and (is_named or _is_for_effect(place, above, cell, users))
+
+
+def _is_drawn_by(change: Change, cell: Evidence) -> bool:
+    name, code = _writers(change, list(_upwards(change.row)))
+    return not cell.names.isdisjoint((name, *code.users)) or not _MAKERS.isdisjoint(code.users)
+
+
+def is_by_address(change: Change, cell: Evidence) -> bool:
+    """Whether the cell has let a dictionary note something under the `id` of one of its variables."""
+    if change.how != ITEM or type(change.key) is not int or change.key not in cell.objects or not is_a(change.holder, dict):
+        return False
+    name, code = _writers(change, rows := list(_upwards(change.row)))
+    return change.now is not MISSING and not is_named_as_own(name) and _is_for_effect(change, rows, cell, code.takers)
 
 
 def _is_descriptor_of(holder: Any, obj: Any) -> bool:
@@ -259,7 +309,7 @@ def without_own_work(judged: list[tuple[Change, Verdict]], cell: Evidence) -> li
 def root_of(change: Change) -> Any:
     """Changes below one global belong together, and so do those of a module's own globals and tables."""
     module, steps = change.path
-    return module if len(steps) < 1 + (change.how in (ITEM, CONTENT)) else (module, steps[0])
+    return module if len(steps) < 1 + (change.how in (ITEM, CONTENT, ORDER)) else (module, steps[0])
 
 
 def is_stored_by(change: Change, codes: Collection[CodeType]) -> bool:
@@ -353,7 +403,13 @@ def fillings(changes: Iterable[Change]) -> list[Change]:
     """One new entry of each table, and the attributes that have got an object."""
     found = {}
     for it in changes:
-        if it.row is None or it.now is MISSING or is_a(it.now, ModuleType) or (type(it.key) is str and it.key[:2] == "__"):
+        if (
+            it.row is None
+            or it.how == ORDER
+            or it.now is MISSING
+            or is_a(it.now, ModuleType)
+            or (type(it.key) is str and it.key[:2] == "__")
+        ):
             continue
         if it.before is MISSING if it.how == ITEM else type(it.now) not in ATOMS and not _is_empty(it.now):
             found[id(it.holder), it.how == ITEM or it.key] = it
@@ -437,17 +493,31 @@ def writers_of(change: Change) -> writers.Writers:
 
 def _writers(change: Change, rows: list[Row]) -> tuple[str, writers.Writers]:
     """The name that code has for the place, or for its table, and the functions that write there."""
-    keys = [change.key, *(it.key for it in rows)]
-    row, key = next((row, key) for row, key in zip(rows, keys) if row.how in (ATTRIBUTE, CELL))
+    row, key = _named(change, rows)
+    if row.how == LINK:
+        return key, writers.in_function(row.holder.__code__, key, is_table=True)
+    name = row.holder.__code__.co_freevars[key] if row.how == CELL else str(key)
+    return name, writers.of(_homes(change, rows), name, is_table=row is not rows[0])
+
+
+def _named(change: Change, rows: list[Row]) -> tuple[Row, Any]:
+    """The nearest attribute, variable of a closure or parameter on the way to the place."""
+    steps = zip(rows, (change.key, *(it.key for it in rows)))
+    return next((row, key) for row, key in steps if row.how in (ATTRIBUTE, CELL) or (row.how == LINK and row.cls is FunctionType))
+
+
+def _homes(change: Change, rows: list[Row]) -> tuple[str, ...]:
+    """The modules whose code may write to the place."""
+    row, _ = _named(change, rows)
     owner = row.holder
-    if row.how == CELL:
-        name, homes = owner.__code__.co_freevars[key], [owner.__globals__.get("__name__")]
+    if row.how != ATTRIBUTE:
+        homes = [owner.__globals__.get("__name__")]
     else:
         classes = (*(owner.__mro__ if is_a(owner, type) else ()), *type(owner).__mro__)
         # An object may put itself into a table of another module.
         classes += type(change.key).__mro__ if change.how == ITEM and library_of(change.key) == change.library else ()
-        name, homes = str(key), [it.__module__ for it in classes if library_of(it)]
-    return name, writers.of(tuple(dict.fromkeys([change.path[0], *homes])), name, is_table=row is not rows[0])
+        homes = [it.__module__ for it in classes if library_of(it)]
+    return tuple(dict.fromkeys([change.path[0], *homes]))
 
 
 def added_to(before: Any, now: Any) -> Iterator[Any]:

@@ -48,11 +48,21 @@ class Writers:
 @functools.lru_cache(maxsize=4096)
 def of(modules: tuple[str, ...], name: str, *, is_table: bool) -> Writers:
     """The writers of a global or an attribute, or of the content of the table that has this name."""
+    return _among(users(modules, name), modules, name, is_table=is_table)
+
+
+@functools.lru_cache(maxsize=4096)
+def in_function(code: CodeType, name: str, *, is_table: bool) -> Writers:
+    """As `of`, for a parameter or a variable of the closure."""
+    return _among([code], (), name, is_table=is_table)
+
+
+def _among(codes: list[CodeType], modules: tuple[str, ...], name: str, *, is_table: bool) -> Writers:
     found, guarded = Writers(), set[str]()
-    for code in users(modules, name):
+    for code in codes:
         found.users.add(code.co_name)
         steps = statements.steps_of(code)
-        uses = [at for at, it in enumerate(steps) if type(it.argval) is str and it.argval == name and "FAST" not in it.opname]
+        uses = [at for at, it in enumerate(steps) if type(it.argval) is str and it.argval == name and not (modules and "FAST" in it.opname)]
         loads = [at for at in uses if steps[at].opname.startswith("LOAD_")]
         tests = [at for at in loads if _is_tested(steps, at)]
         ends = {_end_of_expression(steps, at) for at in loads}
