@@ -405,3 +405,26 @@ def test_a_difference_is_not_excused(tmp_path, making):
         session.run(with_library(tmp_path, SCORES), making)
         session.move()
         assert "x" in session.pinned()
+
+
+ZONES = """
+_made = {}
+class Zone:
+    def __reduce__(self): return zone, (self.name,)
+def zone(name, hours=0):
+    if name not in _made:
+        _made[name] = type("Zone", (Zone,), {"name": name, "offsets": [hours], "__module__": __name__})()
+    return _made[name]
+"""
+
+
+def test_a_class_that_a_library_makes_again_from_data_pins_nothing(tmp_path):
+    check_beside_plain([with_library(tmp_path, ZONES), "it = lib.zone('a')", MOVE, "it is lib.zone('a'), it.offsets"])
+
+
+@pytest.mark.heavy
+def test_a_class_that_a_library_makes_again_from_other_data_is_noticed(tmp_path):
+    with moving(NBOS_CHECK="on") as session:
+        session.run(with_library(tmp_path, ZONES), "it = lib.zone('a', 2)")
+        session.move()
+        assert session.pinned() == ["it"] or session.run("it.offsets") == "[2]"

@@ -364,6 +364,17 @@ started = Signal()
 """,
         ["@lib.started.connect\ndef on(x): return x + 1", "lib.started.send(1)", "del on", "import gc; gc.collect(); lib.started.send(1)"],
     ),
+    "a weak reference to an object of the library": (
+        """
+import weakref
+class Topic:
+    def __init__(self, parent=None): self.parent, self.listeners = parent and weakref.ref(parent), []
+_root = Topic(); _topics = {}
+def subscribe(name, f): _topics[name] = Topic(_root); _topics[name].listeners.append(f)
+def is_rooted(name): return _topics[name].parent() is _root
+""",
+        ["def on(): pass", "lib.subscribe('a', on)", "lib.is_rooted('a')"],
+    ),
 }
 QUICK = {"a class method and a static one", "cached tables under keywords", "hooks that are sorted", "a weak set of listeners", "an event"}
 
@@ -389,6 +400,12 @@ def test_a_crash_after_each_cell(tmp_path, name):
     [
         ("_names = (it for it in 'abc')\ndef name(): return next(_names)", "lib.name()", "lib._names is a generator"),
         ("_tags = {}\ndef tag(it, text): _tags[id(it)] = text", "it = []; lib.tag(it, 'a')", "lib._tags has the address"),
+        pytest.param(
+            "ANY, _by = object(), {}\ndef connect(f): _by[id(ANY)] = [f]",
+            "f = lambda: 1; lib.connect(f)",
+            "lib._by has the address",
+            marks=pytest.mark.heavy,
+        ),
     ],
 )
 def test_state_that_cannot_travel_pins_its_library(tmp_path, source, cell, why):

@@ -8,6 +8,7 @@ the caches of libraries that it has never met. So it gets the graph itself.
 from __future__ import annotations
 
 import collections
+import gc
 import itertools
 import math
 import re
@@ -109,8 +110,7 @@ class Describer(Digest):
         except Exception as error:  # noqa: BLE001 - code of libraries
             return f"unreadable {full_name(cls)} {type(error).__name__}", []
         if cls not in self._identities:
-            # A library may make a class for each of its registries, all with one name.
-            self._identities[cls] = f" (class {classes.identity(cls)[-8:]})" if library_of(cls) and is_notebook_class(cls) else ""
+            self._identities[cls] = f" (class {_mark_of(cls)[-8:]})" if library_of(cls) and is_notebook_class(cls) else ""
         text += "" if text.startswith("named ") else self._identities[cls]
         return text, [(step, it) for step, it in below[: 2 * _ITEMS] if not _CACHE.fullmatch(step) and not _is_named_key(step, it)]
 
@@ -164,6 +164,15 @@ class Describer(Digest):
 
     def _shared_attributes(self, obj: Any) -> str:
         return ""
+
+
+def _mark_of(cls: type) -> str:
+    """A library may make a class for each of its registries, all with one name. A class that only has data, as that of a zone of
+    pytz does, is as good as an equal one."""
+    own = {name: it for name, it in list(vars(cls).items()) if name[:2] != "__" or callable(it)}
+    if not own or any(callable(it) or library_of(it) for it in (*own.values(), *gc.get_referents(*own.values()))):
+        return classes.identity(cls)
+    return hash_of(repr(own).encode(errors="replace"))
 
 
 def text_of(value: Any) -> str:

@@ -10,6 +10,7 @@ import pathlib
 import queue
 import re
 import sys
+import weakref
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from types import BuiltinFunctionType, CodeType, FunctionType, GeneratorType, MethodDescriptorType, MethodType, ModuleType
@@ -265,11 +266,15 @@ def _is_drawn_by(change: Change, cell: Evidence) -> bool:
 
 
 def is_by_address(change: Change, cell: Evidence) -> bool:
-    """Whether the cell has let a dictionary note something under the `id` of one of its variables."""
-    if change.how != ITEM or type(change.key) is not int or change.key not in cell.objects or not is_a(change.holder, dict):
+    """Whether the cell has let a dictionary note something under the `id` of a variable, or note a variable under any `id`."""
+    _, holder, how, key, _, now, row = change
+    if how != ITEM or type(key) is not int or not (key in cell.objects or _is_of_process(key)) or now is MISSING or not is_a(holder, dict):
         return False
-    name, code = _writers(change, rows := list(_upwards(change.row)))
-    return change.now is not MISSING and not is_named_as_own(name) and _is_for_effect(change, rows, cell, code.takers)
+    name, code = _writers(change, rows := list(_upwards(row)))
+    if is_named_as_own(name) or not _is_for_effect(change, rows, cell, code.users):
+        return False
+    is_taken = key in cell.objects and not cell.names.isdisjoint(code.takers)
+    return is_taken or any(type(it) not in ATOMS and id(it) in cell.objects for it in inside(now, cell.has, _MOST_NEAR))
 
 
 def _is_descriptor_of(holder: Any, obj: Any) -> bool:
@@ -474,7 +479,7 @@ def inside(value: Any, ends: Callable[[Any], bool], most: int = MOST_INSIDE) -> 
             break
         if type(it) not in ATOMS and not is_a(it, type, ModuleType) and not ends(it):
             below = [*(it.__closure__ or ())] if type(it) is FunctionType else referents(it)
-            below.extend(it if type(it) is dict else ())
+            below.extend(it if type(it) is dict else [weakref.ref.__call__(it)] if is_a(it, weakref.ref) else ())
             new = {id(part): part for part in below[:most] if id(part) not in seen and part is not type(it)}
             seen.update(new)
             found += new.values()
