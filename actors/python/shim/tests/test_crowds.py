@@ -37,10 +37,32 @@ class Item(str):
     def __reduce__(self): return Item, (self.n,)
     def __hash__(self): return self.n
 """
+TOKENS = """
+class Item(str):
+    __slots__ = "start", "end"
+    def __new__(cls, start, end=None):
+        self = super().__new__(cls, f"word{start}")
+        self.start, self.end = start, end
+        return self
+    def __reduce__(self): return Item, (self.start,)
+def make(): return [Item(n, n + 1000) for n in range(4000)]
+"""
+VARIABLES = """
+class Item:
+    def __init__(self, n): self.n, self.terms = n, {self: 1.0}
+    def __eq__(self, other): return "a constraint"
+    def __hash__(self): return id(self)
+"""
 # Each has the library, a cell that changes `x`, and an expression to compare.
 PASSING = {
     "texts with a constructor": (TERMS, "index = {it: [it] for it in x}; x[3].half += 1", "index[lib.Item(3)][0].half, x[:3]"),
     "a sheet": (SHEET, "x.cells[3].style[1] += 1; x.columns[len(x.columns)];", "x.cells[3].style, x.columns[0].sheet is x.cells[0].sheet"),
+    "a number that the hook drops": (TOKENS, "x[3].end += 1", "x[3].end, x[4].end"),
+    "keys that hash their addresses": (
+        VARIABLES,
+        "x[3].terms[x[3]] += 1; s = set(x[:9])",
+        "x[3].terms[x[3]], x[4] in x[3].terms, x[4] in s",
+    ),
     "one long table": (
         "import collections\nclass Counts(collections.Counter): total = 0\ndef make(): return Counts((n, n) for n in range(12_000))",
         "x[1, 1] += 1; x.total += 1",

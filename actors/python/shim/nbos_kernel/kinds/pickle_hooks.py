@@ -20,7 +20,7 @@ import itertools
 import re
 import weakref
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from types import FunctionType, MethodType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -34,6 +34,7 @@ from nbos_kernel.objects.classify import is_derived as is_derived
 from nbos_kernel.objects.kind import known, stays
 from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.project.disks import DISKS
+from nbos_kernel.settings import statements
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -316,15 +317,29 @@ def computed_at_load(cls: Any, make: Any) -> frozenset[str]:
     return _computed_by(cls, ("__setstate__",) if make in BARE else ("__setstate__", "__new__", "__init__"))
 
 
-def _not_constant(steps: list[dis.Instruction]) -> Iterator[str]:
-    """The attributes that these steps set to anything but a constant or an empty container."""
+@by_class.cached
+def only_passed(cls: type) -> frozenset[str]:
+    """The attributes in which a constructor stores nothing but its parameters."""
+    names, computed = set[str](), set[str]()
+    for code, _ in hook_calls.methods(cls, ("__setstate__", "__new__", "__init__")):
+        steps = statements.steps_of(code)
+        parameters = set(code.co_varnames[: code.co_argcount]).difference(it.argval for it in steps if it.opname == "STORE_FAST")
+        names.update(it.argval for it in steps if it.opname == "STORE_ATTR")
+        computed.update(_not_constant(steps, parameters))
+    return frozenset(names - computed)
+
+
+def _not_constant(steps: list[dis.Instruction], but: Container[str] = ()) -> Iterator[str]:
+    """The attributes that these steps set to anything but a constant, an empty container or one of these variables."""
     stack: list[bool] = []  # tells of the topmost values whether each is constant
     for step in steps:
         name, count = step.opname, step.arg or 0
+        if but and step.is_jump_target:
+            stack.clear()  # the other branch may have computed the value
         if name == "LOAD_CONST" or name in ("BUILD_LIST", "BUILD_MAP") and not count:
             stack.append(True)
         elif name.startswith("LOAD_FAST"):
-            stack += [False] * name.count("LOAD_FAST")
+            stack += [step.argval in but] * name.count("LOAD_FAST")
         elif name == "STORE_ATTR":
             if stack[-2:-1] != [True]:
                 yield step.argval

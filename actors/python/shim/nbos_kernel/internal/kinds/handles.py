@@ -60,7 +60,9 @@ def _shows_handle(cls: type, attributes: dict[str, Any], answer: Any) -> bool:
     # Small numbers are often equal by chance, so a table counts only by its names.
     unnamed = pickle_hooks.contents((arguments, None if tables else state), pickle_hooks.LEVELS)
     numbers = {it for it in unnamed if type(it) is int}
-    if any(type(it) is int and name in missing and it not in numbers for name, it in suspects.items()):
+    # A hook that leaves out a parameter of the constructor has only dropped a number.
+    anew = missing - pickle_hooks.only_passed(cls) if answer[0] is cls else missing
+    if any(type(it) is int and name in anew and it not in numbers for name, it in suspects.items()):
         return True
     given = pickle_hooks.contents((arguments, state), pickle_hooks.LEVELS)
     if not suspects or not pickle_hooks.has_further_data(given, attributes):

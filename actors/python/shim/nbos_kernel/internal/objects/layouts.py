@@ -203,8 +203,16 @@ def _by_size(cls: Any) -> Layout:
         return _OTHER
     if sort is Sort.TUPLE and slots:
         return _OTHER  # the scanner would take the slots, which a tuple can have since Python 3.15, for items
-    has_own_hash = all(_nearest(cls, "__hash__") is not it for it in (None, base.__hash__))
+    has_own_hash = all(_nearest(cls, "__hash__") is not it for it in (None, base.__hash__)) and not _hashes_address(cls)
     return Layout(sort, True, has_own_hash, cls.__dictoffset__ != 0, tuple(slots), atom=atom)
+
+
+def _hashes_address(cls: Any) -> bool:
+    """A class whose ``==`` builds an expression often has ``return id(self)`` as its hash. That needs no attribute."""
+    function = _nearest(cls, "__hash__")
+    if type(function) is not FunctionType or function.__closure__ or library_of(cls) is None or is_notebook_class(cls):
+        return False
+    return function.__code__.co_names in (("id",), ("hash", "id")) and function.__globals__.keys().isdisjoint(("id", "hash"))
 
 
 def to_copy(cls: Any, *, is_trusted: bool = False) -> Layout:
