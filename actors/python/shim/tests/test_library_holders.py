@@ -375,6 +375,15 @@ def is_rooted(name): return _topics[name].parent() is _root
 """,
         ["def on(): pass", "lib.subscribe('a', on)", "lib.is_rooted('a')"],
     ),
+    "a bag of options, whose setter may have a result": (
+        """
+import argparse
+opts = argparse.Namespace(a=1)
+def configure(value): opts.a = value; return True
+def show(): return opts.a
+""",
+        ["done = lib.configure(5)", "lib.show()"],
+    ),
 }
 QUICK = {"a class method and a static one", "cached tables under keywords", "hooks that are sorted", "a weak set of listeners", "an event"}
 

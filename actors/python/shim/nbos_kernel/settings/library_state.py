@@ -197,13 +197,9 @@ class LibraryState(Setting):
     def _path_of(self, value: Any) -> Path | None:
         """The place in which every process has this object."""
         row = self._census.rows.get(id(value))
-        if (
-            row is None
-            or row.anchor is not None
-            or is_a(value, type, ModuleType, enum.Enum)
-            or type(value) is tuple
-            or not row.is_attached()
-        ):
+        if is_a(value, type, ModuleType, enum.Enum) or type(value) is tuple:
+            return None
+        if row is None or row.anchor is not None or not row.is_attached():
             return None
         return None if row.parent is None or holders.is_patched(row.parent.holder, row.parent.how, row.key) else row.path()
 

@@ -160,15 +160,18 @@ class Census:
     def _follow_links(self) -> None:
         links, self._links, known, is_holder = self._links, [], self.rows, self._is_holder
         for block, parent, name, link in links:
-            behind, is_function = holders.links(link), type(link) is FunctionType
-            for key, it in behind.items() if is_function or leads.is_ordinary(name) else ():
-                if type(it) is FunctionType:
-                    is_new = not is_function and bool(it.__closure__ or it.__dict__) and leads.has_state(it, name, has_closures=False)
-                else:
-                    is_new = is_holder[type(it)] and id(it) not in known and id(type(it)) not in _OTHERS and not is_a(it, type)
-                if is_new or (type(it) is FunctionType and not is_function and leads.has_table_as_default(it)):
-                    row = Row(parent, name, link, LINK, None, behind, None, type(link))
-                    self._walk(block, row, key, it, None) if is_new else links.append((block, row, key, it))
+            if type(link) is not FunctionType and not leads.is_ordinary(name):
+                continue
+            row = Row(parent, name, link, LINK, None, holders.links(link), None, type(link))
+            for key, it in row.copy.items():
+                if type(it) is not FunctionType:
+                    if is_holder[type(it)] and id(it) not in known and id(type(it)) not in _OTHERS and not is_a(it, type):
+                        self._walk(block, row, key, it, None)
+                elif type(link) is not FunctionType:
+                    if leads.has_state_behind_link(it):
+                        self._walk(block, row, key, it, None)
+                    if leads.has_table_as_default(it):
+                        links.append((block, row, key, it))
         self._links.clear()
 
     def extend_by_attributes(self, packages: Container[str]) -> list[Row]:

@@ -13,7 +13,7 @@ import threading
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
-from nbos_kernel.internal.objects.by_class import module_name
+from nbos_kernel.internal.objects import by_class
 from nbos_kernel.internal.settings import odd_tables, writers
 from nbos_kernel.objects.classify import defines, is_a
 from nbos_kernel.objects.libraries import library_of
@@ -31,10 +31,11 @@ _OF_PROCESS = frozenset(
 )
 
 
+@by_class.cached
 def is_tool(cls: type) -> bool:
     """Whether the instances are helpers from the standard library that can have options, such as a `TextWrapper` or an `Event`."""
-    package = str(module_name(cls)).partition(".")[0]
-    if package not in sys.stdlib_module_names or (package in _OF_PROCESS and cls is not threading.Event):
+    package = str(by_class.module_name(cls)).partition(".")[0]
+    if package not in sys.stdlib_module_names or (package in _OF_PROCESS and cls is not threading.Event) or holders.holds(cls):
         return False
     is_python = bool(cls.__dictoffset__) and type(cls.__init__) is FunctionType  # type: ignore[misc]
     return is_python and not holders.is_value(cls) and not any(defines(cls, it) for it in ("__del__", "__get__", "__call__"))
@@ -65,6 +66,12 @@ def has_state(function: FunctionType, name: Any, *, has_closures: bool) -> bool:
         return True
     may_count = (has_closures or (type(name) is str and name == "__init__")) and (function.__defaults__ or function.__closure__)
     return bool(may_count) and holders.count_in(function) is not None
+
+
+def has_state_behind_link(function: FunctionType) -> bool:
+    return (bool(function.__closure__) and _may_write_closure(function.__code__) and library_of(function) is not None) or _has_methods(
+        function
+    )
 
 
 def has_attributes(function: FunctionType) -> bool:
