@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import compileall
 import json
 import os
 import re
@@ -32,6 +33,8 @@ from nbos_kernel.wire.chunks import CHUNK
 from nbos_kernel.wire.delta import INLINE_DELTA, INLINE_GROUP
 
 PACKAGE = Path(__file__).resolve().parents[1]
+# The node compiles the shim too. With PYTHONDONTWRITEBYTECODE, each process would spend a second on that.
+compileall.compile_dir(PACKAGE / "nbos_kernel", quiet=2)
 DEADLINE = 30.0
 # Python starts the zygote with these arguments. The survey changes them to import a library first.
 ZYGOTE = ["-m", "nbos_kernel.zygote"]

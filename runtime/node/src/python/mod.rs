@@ -35,7 +35,7 @@ pub struct PythonEnv {
 
 impl PythonEnv {
     /// Finds or makes the environment. `own` is the user's interpreter; `packages` go into a private environment. Blocks for as
-    /// long as pip needs the first time, and for some 50 ms afterwards.
+    /// long as pip needs the first time, and for a fraction of a second afterwards.
     pub fn prepare(
         state: &StateDir,
         own: Option<&Path>,
@@ -73,7 +73,7 @@ impl PythonEnv {
             // They go beside the shim: an interpreter of the user's own is not ours to change.
             shim::unpack_with(dir, &interpreter, &lacking, report)?
         };
-        Ok(Self { interpreter, shim_path })
+        Self::compiled(dir, interpreter, shim_path)
     }
 
     fn private(
@@ -91,10 +91,14 @@ impl PythonEnv {
         let requirements = newer.as_ref().unwrap_or(requirements);
         let variable = |name: &str| std::env::var_os(name);
         let root = venv::cache_root(&variable, dir)?;
-        Ok(Self {
-            interpreter: venv::find_or_make(&root, &base, || Uv::find(&path, &base.executable), requirements, report)?,
-            shim_path: shim::unpack(dir)?,
-        })
+        let interpreter = venv::find_or_make(&root, &base, || Uv::find(&path, &base.executable), requirements, report)?;
+        Self::compiled(dir, interpreter, shim::unpack(dir)?)
+    }
+
+    fn compiled(dir: &Path, interpreter: PathBuf, shim_path: PathBuf) -> Result<Self, Error> {
+        let cache = venv::cache_root(&|name| std::env::var_os(name), dir)?;
+        shim::compile(&shim_path, &interpreter, &cache);
+        Ok(Self { interpreter, shim_path })
     }
 
     /// The environment that [`PythonEnv::write`] left; `None` when there is none.

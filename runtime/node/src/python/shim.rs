@@ -5,9 +5,11 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
 
 use super::error::Error;
-use super::{Progress, venv};
+use super::{Progress, unused, venv};
 
 mod files {
     include!(concat!(env!("OUT_DIR"), "/shim_files.rs"));
@@ -17,6 +19,8 @@ mod files {
 const BESIDE: &str = "nbos-beside";
 /// Python's own copies of sources, made again where they are missing.
 const COMPILED: &str = "__pycache__";
+/// The compiler needs some seconds.
+const COMPILE_WITHIN: Duration = Duration::from_secs(120);
 
 /// The pinned packages that the shim imports, in pip's notation.
 pub(super) fn requirements() -> &'static str {
@@ -80,6 +84,19 @@ pub(super) fn mend(target: &Path) -> Result<(), Error> {
             .map_err(io_error(&path))?;
     }
     Ok(())
+}
+
+/// Gives the shim its byte code, as pip does for a package. A kernel cannot keep any under isolation or with `PYTHONDONTWRITEBYTECODE`,
+/// and each of its processes would compile the shim again. The other clusters of the user find the result below `cache`.
+pub(super) fn compile(target: &Path, interpreter: &Path, cache: &Path) {
+    let kept = cache.join(format!("python-shim-{}", fingerprint(&[])));
+    unused::take(&kept);
+    let mut python = Command::new(interpreter);
+    python.args(["-I", "-S", "-c", include_str!("byte_code.py")]);
+    python.arg(target).arg(kept);
+    if let Err(error) = venv::follow(python, target, Instant::now() + COMPILE_WITHIN, &mut |_| {}) {
+        tracing::warn!(%error, "the Python sources of nbos were not compiled, kernels will start more slowly");
+    }
 }
 
 /// Puts a complete directory in the place of `target`: a half-written one is never found.
@@ -222,6 +239,38 @@ mod tests {
             !compiled.exists(),
             "Python would run what it compiled from the damaged files"
         );
+    }
+
+    #[test]
+    fn python_imports_the_shim_without_compiling_it() {
+        const IMPORT: &str = "
+import importlib.machinery, pathlib, sys
+importlib.machinery.SourceFileLoader.source_to_code = None
+for path in pathlib.Path(sys.argv[1]).rglob('*.py'):
+    assert importlib.machinery.SourceFileLoader('it', str(path)).get_code('it').co_filename == str(path)
+";
+        let (python, cache) = (Path::new("python3"), tempfile::tempdir().unwrap());
+        let is_compiled = |shim: &Path| {
+            let status = Command::new(python).args(["-IBc", IMPORT]).arg(shim).status();
+            status.unwrap().success()
+        };
+        let files_in = |dir: &Path| fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+        let cut = |path: PathBuf| fs::write(&path, &fs::read(&path).unwrap()[..20]).unwrap();
+        let states = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [first, second] = states.each_ref().map(|state| unpack(state.path()).unwrap());
+        assert!(!is_compiled(&first));
+        compile(&first, python, cache.path());
+        assert!(is_compiled(&first));
+
+        let kept = files_in(cache.path()).find(|path| path.is_dir()).unwrap();
+        files_in(&kept).take(5).for_each(cut);
+        compile(&second, python, cache.path());
+        assert!(is_compiled(&second), "the cache of another cluster was damaged");
+
+        files_in(&first.join("nbos_kernel").join(COMPILED)).for_each(cut);
+        assert!(!is_compiled(&first));
+        compile(&first, python, Path::new("/dev/null"));
+        assert!(is_compiled(&first), "no cache could be written");
     }
 
     #[test]

@@ -227,6 +227,7 @@ def _add_kernel(prefix: Path) -> Path:
         else:
             _run(str(python), "-m", "pip", "install", *wanted)
         shutil.copytree(_SHIM / "nbos_kernel", kernel / "shim/nbos_kernel", ignore=shutil.ignore_patterns("__pycache__"))
+        _run(str(python), "-m", "compileall", "-q", str(kernel / "shim"))
         for library in _SHIM.glob("nbos-*.so"):
             shutil.copy(library, kernel / "shim")
         (kernel / "complete").touch()
