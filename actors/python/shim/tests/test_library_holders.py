@@ -375,6 +375,20 @@ def is_rooted(name): return _topics[name].parent() is _root
 """,
         ["def on(): pass", "lib.subscribe('a', on)", "lib.is_rooted('a')"],
     ),
+    "a new order from functions with results": (
+        """
+import collections
+ORDER, _backends = dict(a=1, b=2, c=3), collections.OrderedDict(a=1, b=2, c=3)
+def flip(): items = list(ORDER.items())[::-1]; ORDER.clear(); ORDER.update(items); return len(items)
+def prefer(name): _backends.move_to_end(name, last=False); return _backends[name]
+class Queue:
+    def __init__(self): self._jobs = dict(a=1, b=2, c=3)
+    def delay(self, name): self._jobs[name] = self._jobs.pop(name); return self
+queue = Queue()
+def show(): return [list(it) for it in (ORDER, _backends, queue._jobs)]
+""",
+        ["n = lib.flip()", "lib.show()", "n = lib.prefer('c')", "lib.show()", "n = lib.queue.delay('a') is None", "lib.show()"],
+    ),
     "a bag of options, whose setter may have a result": (
         """
 import argparse

@@ -1,8 +1,10 @@
-"""Thousands of scalars of numpy and pandas travel as columns, and rows of a structured array as nodes."""
+"""Thousands of dates, and of scalars of numpy and pandas, travel as columns, and rows of a structured array as nodes."""
 
 from __future__ import annotations
 
+import datetime
 import pickle
+import zoneinfo
 
 import numpy as np
 import pandas as pd
@@ -21,8 +23,12 @@ ALIKE = {
     "bytes": lambda n: np.bytes_(b"\0a" + bytes(n % 3)),
     "weeks": lambda n: pd.Period(ordinal=n, freq="2W-TUE"),
     "bins": lambda n: pd.Interval(np.float64(n), n + 0.5, "left" if n % 2 else "both"),
+    "times of day": lambda n: datetime.time(n % 24, n % 60, n % 59, n, datetime.timezone.utc if n % 2 else None),
+    "moments": lambda n: datetime.datetime(n + 1, 2, 28, 23, 59, 58, 999999 - n, zoneinfo.ZoneInfo("Europe/Paris") if n % 3 else None),
+    "spans": lambda n: datetime.timedelta.min + datetime.timedelta(n * 999999, n, n),
 }
 UNLIKE = {
+    "an hour that comes twice": lambda n: datetime.datetime(2020, 10, 25, 2, 30, fold=int(n == 700)),
     "equal dtypes": lambda n: np.datetime64(n, "s" if n % 2 else "1000ms"),
     "units": lambda n: np.timedelta64(n, "Y" if n == 700 else "D"),
     "frequencies": lambda n: pd.Period(ordinal=n, freq="Q-MAR" if n == 700 else "Q-DEC"),

@@ -26,7 +26,8 @@ from types import FunctionType, ModuleType
 from typing import Any
 
 from nbos_kernel.compat import lazy_imports
-from nbos_kernel.internal.settings import contents, odd_tables
+from nbos_kernel.internal.objects import weak_tables
+from nbos_kernel.internal.settings import cached_results, contents
 from nbos_kernel.objects.classify import ATOMS, FROZEN_DICT, is_a
 from nbos_kernel.objects.libraries import is_compiled_function, library_of
 from nbos_kernel.objects.originals import MISSING, ORIGINALS, key_of_attribute
@@ -57,7 +58,7 @@ Path = tuple[str, tuple[Step, ...]]
 # Packages of the standard library in whose objects libraries keep options.
 _BAGS = frozenset({"types", "argparse", "collections", "_thread", "configparser", "queue"})
 _CONTAINERS = (dict, list, set, collections.deque)
-CACHED = odd_tables.CACHED
+CACHED = cached_results.CACHED
 _COUNTS = frozenset(map(id, (itertools.count, types.MethodWrapperType)))
 _UNUSUAL = inspect.CO_VARARGS | inspect.CO_VARKEYWORDS | inspect.CO_GENERATOR | inspect.CO_COROUTINE
 _NO_ATTRIBUTES: Any = types.MappingProxyType({})
@@ -267,8 +268,10 @@ def get(holder: Any, how: str, key: Any) -> Any:
             return contents.read(holder)
         if how == ORDER:
             return tuple(filter(is_key, list(_table(holder).__iter__(holder))))
-        if how == ITEM and id(type(holder)) in odd_tables.CLASSES:
-            return odd_tables.get(holder, key)
+        if how == ITEM and id(type(holder)) in weak_tables.CLASSES:
+            return weak_tables.get(holder, key)
+        if how == ITEM and type(holder) is CACHED:
+            return cached_results.entries(holder).get(key, MISSING)
         if how == RESULT:
             return result if holder.cache_info().currsize and is_holder(result := holder()) else MISSING
         if how == STATE and is_of_numpy(type(holder)):
@@ -306,9 +309,11 @@ def put(holder: Any, how: str, key: Any, value: Any) -> None:
     elif how == ORDER:
         _reorder(holder, value)
     elif how == RESULT:
-        odd_tables.fill(holder, {} if value is MISSING else {(): value})
-    elif how == ITEM and id(type(holder)) in odd_tables.CLASSES:
-        odd_tables.put(holder, key, value)
+        cached_results.fill(holder, {} if value is MISSING else {(): value})
+    elif how == ITEM and id(type(holder)) in weak_tables.CLASSES:
+        weak_tables.put(holder, key, value)
+    elif how == ITEM and type(holder) is CACHED:
+        cached_results.put(holder, key, value)
     elif how == CELL:
         holder.__closure__[key].cell_contents = value
     elif value is MISSING and get(holder, how, key) is MISSING:

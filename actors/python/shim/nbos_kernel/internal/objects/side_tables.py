@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from types import FunctionType, ModuleType
 from typing import Any
 
-from nbos_kernel.internal.objects import by_class
+from nbos_kernel.internal.objects import by_class, weak_tables
 from nbos_kernel.internal.objects.covered import parts_of
 from nbos_kernel.objects.classify import ATOMS, is_a, is_derived, is_notebook_class
 from nbos_kernel.objects.libraries import library_of
@@ -20,8 +20,6 @@ from nbos_kernel.objects.libraries import library_of
 # A class or a module, and the names that lead from there to a table.
 Place = tuple[Any, ...]
 
-_BY_KEY, _SET, _BY_ID = weakref.WeakKeyDictionary, weakref.WeakSet, weakref.WeakValueDictionary
-_TABLES = frozenset(map(id, (_BY_KEY, _SET, _BY_ID)))
 # The steps from a class to a table: a member, the function of a property, and the closures of two decorators.
 _STEPS = 4
 
@@ -35,7 +33,7 @@ def of(cls: Any) -> tuple[Place, ...]:
     found: dict[int, Place] = {}
     for base in (*cls.__mro__, *type(cls).__mro__):
         for place in _of_base(base):
-            if (table := _table(place)) is not None and (type(table) is _BY_ID or not has_equality):
+            if (table := _table(place)) is not None and (type(table) is weak_tables.BY_VALUE or not has_equality):
                 found.setdefault(id(table), place)
     return tuple(it for it in found.values() if not is_derived(" ".join(it[1:])))
 
@@ -66,7 +64,7 @@ def _below(place: Place, parts: Mapping[str, Any], steps: int, library: str) -> 
     for name, it in list(parts.items()):
         if type(name) is not str:
             continue
-        if id(type(it)) in _TABLES:
+        if id(type(it)) in weak_tables.CLASSES:
             yield *place, name
         elif steps > 1 and (it.__closure__ if type(it) is FunctionType else _leads_on(it, library, is_global=is_a(place[0], ModuleType))):
             yield from _below((*place, name), parts_of(it), steps - 1, library)
@@ -93,7 +91,7 @@ def _table(place: Place) -> Any:
     found, *names = place
     for name in names:
         found = parts_of(found).get(name)
-    return found if id(type(found)) in _TABLES else None
+    return found if id(type(found)) in weak_tables.CLASSES else None
 
 
 def are_used(cls: Any) -> bool:
@@ -102,7 +100,7 @@ def are_used(cls: Any) -> bool:
 
 
 def _members(table: Any) -> Iterator[Any]:
-    if type(table) is _BY_ID:
+    if type(table) is weak_tables.BY_VALUE:
         return (obj for it in table.valuerefs() if type(it.key) is int and it.key == id(obj := it()))
     return map(weakref.ref.__call__, list(table.data))
 
@@ -110,23 +108,23 @@ def _members(table: Any) -> Iterator[Any]:
 def entries(obj: Any) -> list[tuple[Place, Any]]:
     found: list[tuple[Place, Any]] = []
     for place in of(type(obj)) if weakref.getweakrefcount(obj) else ():
-        if (table := _table(place)) is not None and (table.get(id(obj)) is obj if type(table) is _BY_ID else _has(table, obj)):
-            found.append((place, table[obj] if type(table) is _BY_KEY else None))
+        if (table := _table(place)) is not None and _has(table, obj):
+            found.append((place, table[obj] if type(table) is weak_tables.BY_KEY else None))
     return found
 
 
 def _has(table: Any, obj: Any) -> bool:
     try:
-        return obj in table
+        return table.get(id(obj)) is obj if type(table) is weak_tables.BY_VALUE else obj in table
     except Exception:  # noqa: BLE001 - the class may have its own hash
         return False
 
 
 def put(obj: Any, found: list[tuple[Place, Any]]) -> None:
     for place, value in found:
-        if type(table := _table(place)) is _SET:
+        if type(table := _table(place)) is weak_tables.SET:
             table.add(obj)
-        elif type(table) is _BY_ID:
+        elif type(table) is weak_tables.BY_VALUE:
             table[id(obj)] = obj
         elif table is not None:
             table[obj] = value

@@ -30,6 +30,13 @@ _DATE, _DECIMAL = datetime.date, decimal.Decimal
 # Each function takes values of its class, and gives an object that loads as their copies.
 COLUMNS: dict[type, Callable[[list[Any]], Any]] = {_DATE: lambda dates: Call(map, _DATE.fromordinal, list(map(_DATE.toordinal, dates)))}
 COLUMNS[_DECIMAL] = lambda numbers: Call(map, _DECIMAL, list(map(str, numbers)))
+_OF_TIME = "hour", "minute", "second", "microsecond", "tzinfo"
+# The constructor of each class takes these attributes.
+_FIELDS: dict[type, tuple[str, ...]] = {
+    datetime.time: _OF_TIME,
+    datetime.datetime: ("year", "month", "day", *_OF_TIME),
+    datetime.timedelta: ("days", "seconds", "microseconds"),
+}
 # These are the kinds of numpy's scalars that hold no object and are no view.
 _KINDS = "biufcmMSU"
 # These zones are values too.
@@ -112,7 +119,16 @@ def by_classes(values: list[Any]) -> Any:
 def _column_of(cls: Any) -> Callable[[list[Any]], Any] | None:
     if cls in CONSTANTS:
         return CONSTANTS[cls].column
+    if cls in _FIELDS:
+        return _by_fields
     return _of_numpy if module_name(cls) == "numpy" and sys.modules["numpy"].dtype(cls).kind in _KINDS else COLUMNS.get(cls)
+
+
+def _by_fields(times: list[Any]) -> Any:
+    cls = type(times[0])
+    if "tzinfo" in _FIELDS[cls] and any(map(operator.attrgetter("fold"), times)):
+        return times  # the constructor takes that only as a keyword
+    return Call(map, cls, *(list(map(operator.attrgetter(name), times)) for name in _FIELDS[cls]))
 
 
 def _of_numpy(scalars: list[Any]) -> Any:

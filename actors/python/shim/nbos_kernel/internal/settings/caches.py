@@ -13,8 +13,9 @@ from contextvars import ContextVar
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
+from nbos_kernel.internal.objects import weak_tables
 from nbos_kernel.internal.objects.by_class import module_name
-from nbos_kernel.internal.settings import odd_tables, verdicts, writers
+from nbos_kernel.internal.settings import verdicts, writers
 from nbos_kernel.internal.settings.census import Change, Row
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.originals import MISSING
@@ -68,7 +69,7 @@ def put(place: tuple[Path, Any, str, Any], value: Any, members: Collection[Any],
             continue
         elif constant is not _EMPTY:
             holders.put(owner, *where, constant)
-        elif id(type(it)) in odd_tables.WEAK or holders.container_of(type(it)):
+        elif id(type(it)) in weak_tables.CLASSES or holders.container_of(type(it)):
             # A setter that empties a table from the import also fills it again, which is not repeated here.
             if (row := rows.get(id(it))) is None or row.anchor is not None or not row.began_filled:
                 it.clear()

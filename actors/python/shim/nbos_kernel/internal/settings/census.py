@@ -24,8 +24,8 @@ from typing import Any, NamedTuple
 
 from nbos_kernel.compat import tables
 from nbos_kernel.compat.numpy import global_generator
-from nbos_kernel.internal.objects import markers, scanner
-from nbos_kernel.internal.settings import contents, leads, odd_tables
+from nbos_kernel.internal.objects import markers, scanner, weak_tables
+from nbos_kernel.internal.settings import cached_results, contents, leads
 from nbos_kernel.objects.classify import ATOMS, allows_weak_references, is_a
 from nbos_kernel.objects.libraries import KNOWN, library_of
 from nbos_kernel.objects.originals import MISSING
@@ -41,8 +41,8 @@ _MOST_LATE = 300
 _DEEPEST = 6
 _WITH_DATA, _OF_TABLES = (DATA, LENGTH), (ITEM, CONTENT)
 # An instance of these classes is no holder of options, but may get a row.
-_OTHERS = odd_tables.CLASSES.union(
-    map(id, (tuple, *markers.CLASSES, itertools.count, MethodWrapperType, functools.partial, map, GeneratorType))
+_OTHERS = weak_tables.CLASSES.union(
+    map(id, (holders.CACHED, tuple, *markers.CLASSES, itertools.count, MethodWrapperType, functools.partial, map, GeneratorType))
 )
 
 
@@ -336,10 +336,12 @@ def _parts(it: Any) -> list[tuple[str, Any]]:
         ways = (CELL, it.__closure__), (ATTRIBUTE, vars(it) if leads.has_attributes(it) else None), (STATE, holders.count_in(it) and it)
         return [(how, live) for how, live in ways if live is not None]
     if cls is holders.CACHED:
-        return [(RESULT, it)] if holders.keeps_result(it) else [(ITEM, (it, odd_tables.table_of(it)))] if leads.may_keep_objects(it) else []
+        if holders.keeps_result(it):
+            return [(RESULT, it)]
+        return [(ITEM, (it, cached_results.table_of(it)))] if leads.may_keep_objects(it) else []
     if cls is contextvars.ContextVar:
         return [(CONTEXT, it)]
-    if id(cls) in odd_tables.WEAK:
+    if id(cls) in weak_tables.CLASSES:
         return [(ITEM, it.data)] if len(it.data) <= _LONG else []
     if issubclass(cls, enum.Enum) and all(str(name)[-1:] == "_" for name in holders.attributes(it)):
         return []  # those attributes are Python's own
@@ -368,9 +370,9 @@ def places_in(holder: Any) -> Iterator[tuple[str, Any, Any]]:
 
 def _copy(holder: Any, how: str, live: Any) -> dict[Any, Any]:
     if how == ITEM and type(holder) is holders.CACHED:
-        return {key: it for key, it in odd_tables.entries(holder).items() if leads.is_kept_object(it) and holders.is_key(key)}
-    if id(type(holder)) in odd_tables.WEAK:
-        return odd_tables.entries(holder)
+        return {key: it for key, it in cached_results.entries(holder).items() if leads.is_kept_object(it) and holders.is_key(key)}
+    if id(type(holder)) in weak_tables.CLASSES:
+        return weak_tables.entries(holder)
     if type(live) is dict and how != LENGTH:
         return live.copy()
     if type(live) is list and how == CONTENT:
@@ -415,7 +417,7 @@ def _is_mere_cache(table: Any, entries: dict[Any, Any]) -> bool:
     """Such a table changes all the time, and each change would cost a copy."""
     if type(table) is holders.CACHED:
         return (size := table.cache_info().currsize) > _MOST_LATE or (size > 0 and not entries)
-    return len(entries) > _LONG and type(table) in (odd_tables.SET, odd_tables.BY_VALUE)
+    return len(entries) > _LONG and type(table) in (weak_tables.SET, weak_tables.BY_VALUE)
 
 
 def _sign_new(block: _Block) -> None:

@@ -14,7 +14,7 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 from nbos_kernel.internal.objects import by_class
-from nbos_kernel.internal.settings import odd_tables, writers
+from nbos_kernel.internal.settings import cached_results, writers
 from nbos_kernel.objects.classify import defines, is_a
 from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.settings import holders
@@ -87,7 +87,7 @@ def has_table_as_default(function: FunctionType) -> bool:
 
 def may_keep_objects(cached: Any) -> bool:
     """Whether a cached function may be a registry, as ``get_channel(name)`` is."""
-    return library_of(vars(cached).get("__wrapped__")) is not None and odd_tables.can_fill(cached)
+    return library_of(vars(cached).get("__wrapped__")) is not None and cached_results.can_fill(cached)
 
 
 def is_kept_object(result: Any) -> bool:

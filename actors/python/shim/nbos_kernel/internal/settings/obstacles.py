@@ -8,7 +8,7 @@ from collections.abc import Container
 from types import FunctionType, GeneratorType
 from typing import Any
 
-from nbos_kernel.internal.settings import odd_tables, verdicts
+from nbos_kernel.internal.settings import cached_results, verdicts
 from nbos_kernel.internal.settings.census import Change
 from nbos_kernel.internal.settings.verdicts import Verdict
 from nbos_kernel.objects.classify import ATOMS, is_a
@@ -23,7 +23,7 @@ _MOST_BYTES = 1 << 18
 def of_place(change: Change, *, has_key: bool) -> str | None:
     if not has_key and change.now is not MISSING:
         return f"{holders.text_of(change.path)} has a key that means nothing in another process"
-    if Context.has_older_nodes and (holders.RESULT in (change.how, *dict(change.path[1])) or type(change.holder) is odd_tables.CACHED):
+    if Context.has_older_nodes and (holders.RESULT in (change.how, *dict(change.path[1])) or type(change.holder) is cached_results.CACHED):
         return f"{holders.text_of(change.path)} is kept by a cached function"
     if type(change.holder) is GeneratorType:
         return f"{holders.text_of(change.path)} is a generator that has gone on"

@@ -16,9 +16,10 @@ from dataclasses import dataclass, field
 from types import BuiltinFunctionType, CodeType, FunctionType, GeneratorType, MethodDescriptorType, MethodType, ModuleType
 from typing import Any
 
+from nbos_kernel.internal.objects import weak_tables
 from nbos_kernel.internal.objects.bindings import binder_of
 from nbos_kernel.internal.objects.by_class import module_name
-from nbos_kernel.internal.settings import leads, odd_tables, writers
+from nbos_kernel.internal.settings import leads, writers
 from nbos_kernel.internal.settings.census import Change, Row
 from nbos_kernel.objects.classify import ATOMS, HEAP_TYPE, defines, is_a, referents
 from nbos_kernel.objects.kind import known
@@ -145,15 +146,18 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
     name, code = _writers(change, rows)
     if how == ORDER:
         is_set = name in cell.names or id(holder) in cell.objects or _is_for_effect(change, rows, cell, code.users)
-        return Verdict.OWN if is_fresh or Context.has_older_nodes else Verdict.GIVEN if is_set else Verdict.ALONG
-    if id(type(now)) in odd_tables.WEAK and type(before) is not type(now) and not is_named_as_own(name) and not is_fresh:
-        if any(id(odd_tables.target(now, *it)) in cell.objects for it in odd_tables.entries(now).items() if type(now) is odd_tables.SET):
+        if is_fresh or Context.has_older_nodes:
+            return Verdict.OWN
+        # A table that is filled on demand is a cache, whose order says which entry goes next.
+        return Verdict.GIVEN if is_set else Verdict.ALONG if code.fillers or cell.names.isdisjoint(code.users) else Verdict.LIKELY
+    if type(now) is weak_tables.SET and type(before) is not type(now) and not is_named_as_own(name) and not is_fresh:
+        if any(id(it()) in cell.objects for it in weak_tables.entries(now)):
             return Verdict.GIVEN  # the library has made the set for its first member
-    if type(holder) in (odd_tables.SET, odd_tables.BY_VALUE):
+    if type(holder) in (weak_tables.SET, weak_tables.BY_VALUE):
         # The entries that a constructor makes travel with their objects.
-        is_set = id(odd_tables.target(holder, key, now)) in cell.objects and not cell.names.isdisjoint({name, *code.takers} - _MAKERS)
+        is_set = id(weak_tables.target(holder, key, now)) in cell.objects and not cell.names.isdisjoint({name, *code.takers} - _MAKERS)
         return Verdict.MEANT if is_set and not is_fresh and not Context.has_older_nodes and not _is_of_process(key) else Verdict.OWN
-    if type(holder) is odd_tables.BY_KEY:
+    if type(holder) is weak_tables.BY_KEY:
         # Most weak tables are caches, or notes on the library's own objects.
         is_set = id(key()) in cell.objects and not cell.names.isdisjoint((name, *code.setters))
         # A list of the notebook's functions under a class has its listeners.
