@@ -41,8 +41,10 @@ def _plainly(cells: list[str], env: dict[str, str]) -> list[str]:
     return [it.text.strip() for it in results]
 
 
-def with_library(tmp_path, source):
-    """The cell that imports it as `lib`."""
+def with_library(tmp_path, source, **modules):
+    """The cell that imports it as `lib`. With further modules it is a package."""
     (site := tmp_path / "site-packages").mkdir()
-    (site / "lib.py").write_text(source)
+    for name, text in {"lib/__init__" if modules else "lib": source, **{f"lib/{name}": it for name, it in modules.items()}}.items():
+        (site / name).parent.mkdir(exist_ok=True)
+        (site / f"{name}.py").write_text(text)
     return f"import sys; sys.path.append({str(site)!r}); import lib"

@@ -200,7 +200,7 @@ class Census:
         row, value = change.row, change.now
         if row is None or change.how == ORDER or not self._is_holder[type(value)]:
             return []
-        if not leads.is_ordinary(change.key) or len(row.copy) > _LONG:
+        if len(row.copy) > _LONG or not (leads.is_ordinary(change.key) or leads.is_invented(row.holder, change.key, value)):
             return []
         anchor = row.anchor or (None if is_imported and row.how != CONTENT else (row, change.key))
         block = self._imported[change.library] if is_imported else self._late.setdefault(change.place, _Block())
@@ -305,7 +305,7 @@ class Census:
                             if anchor is None and (cls in holders.LINKS or issubclass(cls, tuple)):
                                 self._links.append((block, row, name, value))
                             if is_holder[cls] and id(value) not in known and (cls is not tuple or anchor):
-                                if leads.is_ordinary(name) or leads.is_special_table(it, name, value):
+                                if leads.is_ordinary(name) or leads.is_invented(it, name, value):
                                     work.append((row, name, value, anchor, depth + 1))
         _sign_new(block)
 

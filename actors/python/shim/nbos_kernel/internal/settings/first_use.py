@@ -32,13 +32,14 @@ def changes(made: Change, rows: list[Row], cell: Evidence, is_old: Callable[[Any
     """`rows` are those of the new object."""
     keywords = cell.keywords() if rows else ()
     has_maker = rows and holders.maker_of(made.holder, made.key) is not None
+    reached = cell.set_up.get(made.place, set())
     for row in rows:
-        if row.how in (ITEM, CONTENT) and row.parent is not None and _is_edited(row, row.parent, cell):
+        if row.how in (ITEM, CONTENT) and row.parent is not None and _is_edited(row, row.parent, cell, reached):
             yield anchored(row.parent.change(row.key, made.before if row.holder is made.now else row.holder)), Verdict.GIVEN
             continue
         for it in map(row.change, list(row.copy)[:_MOST_PLACES]):
             is_named = type(it.key) is str and (it.key.lstrip("_") in cell.stores or it.key in keywords)
-            if row.holder is made.now and _is_set_up(it, cell.set_up.get(made.place, set())):
+            if row.holder is made.now and _is_set_up(it, reached):
                 yield anchored(it), Verdict.GIVEN
             elif is_named or cell.has(it.now) or row.holder is made.now and type(it.now) in ATOMS and made.how != ITEM:
                 verdict = verdicts.judge(it, cell, is_old, is_fresh=True)
@@ -80,15 +81,16 @@ def _is_set_up(part: Change, codes: set[CodeType]) -> bool:
     return not verdicts.is_stored_by(part, makers.called_by([(cls, None)], lambda it: it is cls))
 
 
-def _is_edited(row: Row, parent: Row, cell: Evidence) -> bool:
-    """Whether the cell edits this container, or calls a function of the library for that effect."""
+def _is_edited(row: Row, parent: Row, cell: Evidence, reached: set[CodeType]) -> bool:
+    """Whether the cell edits this container, or calls a function of the library for that effect. Its set-up calls have `reached` code."""
     name, home = parent.key if parent.how == RESULT else row.key, row.path()[0]
     if parent.how not in (ATTRIBUTE, RESULT) or type(name) is not str or verdicts.is_named_as_own(name):
         return False
-    makers = writers.of((home,), name, is_table=False).fillers if parent.parent is None else set()
+    makers = writers.of((home,), name, is_table=False).fillers if parent.how == ATTRIBUTE else set()
     names = {name, name.lstrip("_"), *makers}
     codes = [it for it in cell.codes if not names.isdisjoint(it.co_names)]
-    return any(not names.isdisjoint(_edited_by(it)) for it in (*codes, *filter(is_for_effect, called(home, names, cell))))
+    functions = (*called(home, names, cell), *(it for it in reached if it.co_name in cell.names))
+    return any(not names.isdisjoint(_edited_by(it)) for it in (*codes, *filter(is_for_effect, functions)))
 
 
 def is_for_effect(code: CodeType) -> bool:

@@ -46,14 +46,20 @@ def is_ordinary(key: Any) -> bool:
     return key[:2] != "__" or key[-2:] != "__" if type(key) is str else holders.is_key(key)
 
 
-def is_special_table(holder: Any, name: Any, value: Any) -> bool:
-    """Whether it is a table such as ``__registry__``, into which a function of its module writes."""
-    if id(type(value)) not in _TABLE_IDS or type(name) is not str or name in _OF_PYTHON or not is_a(holder, type, ModuleType):
+def is_invented(holder: Any, name: Any, value: Any) -> bool:
+    """Whether the holder's module keeps a table or an object under a special name of its own, such as ``__registry__``."""
+    if type(name) is not str or name in _OF_PYTHON or not is_a(holder, type, ModuleType, FunctionType):
         return False
+    if not (is_table := id(type(value)) in _TABLE_IDS) and (callable(value) or not holders.is_holder(value)):
+        return False
+    if is_a(holder, ModuleType):
+        return type(home := holders.attributes(holder).get("__name__")) is str and bool(writers.users((home,), name))
     if is_a(holder, type) and any(name in vars(it) for it in holder.__mro__[1:]):
-        return False  # a metaclass gives each class such a table
-    home = holders.attributes(holder).get("__module__" if is_a(holder, type) else "__name__")
-    return type(home) is str and bool(writers.of((home,), name, is_table=True).setters)
+        return False  # a metaclass gives each class such a value
+    if type(home := holders.attributes(holder).get("__module__") if is_a(holder, type) else holder.__module__) is not str:
+        return False
+    found = writers.of((home,), name, is_table=is_table)
+    return bool(found.setters or (found.fillers and not is_table))
 
 
 def has_state(function: FunctionType, name: Any, *, has_closures: bool) -> bool:

@@ -94,7 +94,7 @@ class SetUps:
                 self._staying[library] = f"it has added too much to {holders.text_of(own[0].path)}"
             else:
                 self._keep(own)
-            if places := [it.place for it in changes if type(it.now) not in ATOMS and it.library == library]:
+            if places := [it.place for it in changes if it.library == library]:
                 self._places.set_up |= dict.fromkeys(places, makers.called_by(callees, lambda it: id(it) in self._observed))
             if marked := {id(it.holder) for it in changes if _installs(it, library)}:
                 self._places.installed.update(it.place for it in changes if id(it.holder) in marked and _goes_along(it, library))

@@ -124,7 +124,7 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
         # Most objects that change their class are stand-ins, which load the real thing in every process.
         return Verdict.MEANT if _is_for_effect(change, rows, cell, writers_of(change).setters) else Verdict.OWN
     if how == ATTRIBUTE and (
-        type(key) is not str or key[:2] == "__" and before is MISSING and cell.names.isdisjoint(writers_of(change).takers)
+        type(key) is not str or key[:2] == "__" and before is MISSING and cell.names.isdisjoint(writers_of(change).setters)
     ):
         return Verdict.OWN
     if how == ATTRIBUTE and is_a(now, type) and binder_of(now) and now.__name__ == key and is_a(holder, type) and before is MISSING:
@@ -194,7 +194,7 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
     # A cell calls a special method without its name.
     is_called = not cell.names.isdisjoint(code.setters) or is_named and not code.setters.isdisjoint(("__setitem__", "__setattr__"))
     is_new = before is MISSING or before is None or before is False or how == CONTENT
-    is_set_up = not is_fresh and is_stored_by(change, cell.set_up.get(change.place, ()))
+    is_set_up = not is_fresh and (is_stored_by(change, cell.set_up.get(change.place, ())) or _is_set_from_afar(change, rows, cell))
     if code.fillers and not (is_called or is_set_up) and not (is_literal and type(now) is not int):
         if not cell.names.isdisjoint(code.starters):
             return Verdict.ALONG if type(now) in (bool, int) and is_new else Verdict.MEANT
@@ -327,6 +327,16 @@ def is_stored_by(change: Change, codes: Collection[CodeType]) -> bool:
         return False
     name, code = _writers(change, list(_upwards(change.row)))
     return any(name in it.co_names and it.co_name in code.setters and statements.returns_nothing(it) for it in codes)
+
+
+def _is_set_from_afar(change: Change, rows: list[Row], cell: Evidence) -> bool:
+    """Whether a set-up call leads to a setter in a further module, or to a place whose writers do not show in byte code."""
+    (name, code), reached = _writers(change, rows), cell.set_up.get(change.place, ())
+    if not (code.setters or code.fillers):
+        names = {name, *(it.key for it in rows[-2:-1])}
+        return not is_named_as_own(name) and any(not names.isdisjoint(it.co_names) for it in reached)
+    further = (it for it in reached if name in it.co_names and it.co_name not in code.users and statements.returns_nothing(it))
+    return any(writers.in_function(it, name, is_table=_named(change, rows)[0] is not rows[0]).setters for it in further)
 
 
 def has_grown_by_cell(change: Change, cell: Evidence, *, has_company: bool) -> bool:
@@ -502,31 +512,34 @@ def writers_of(change: Change) -> writers.Writers:
 
 def _writers(change: Change, rows: list[Row]) -> tuple[str, writers.Writers]:
     """The name that code has for the place, or for its table, and the functions that write there."""
-    row, key = _named(change, rows)
+    row, name = _named(change, rows)
     if row.how == LINK:
-        return key, writers.in_function(row.holder.__code__, key, is_table=True)
-    name = row.holder.__code__.co_freevars[key] if row.how == CELL else str(key)
+        return name, writers.in_function(row.holder.__code__, name, is_table=True)
     return name, writers.of(_homes(change, rows), name, is_table=row is not rows[0])
 
 
-def _named(change: Change, rows: list[Row]) -> tuple[Row, Any]:
+def _named(change: Change, rows: list[Row]) -> tuple[Row, str]:
     """The nearest attribute, variable of a closure or parameter on the way to the place."""
     steps = zip(rows, (change.key, *(it.key for it in rows)))
-    return next((row, key) for row, key in steps if row.how in (ATTRIBUTE, CELL) or (row.how == LINK and row.cls is FunctionType))
+    row, key = next((row, key) for row, key in steps if row.how in (ATTRIBUTE, CELL) or (row.how == LINK and row.cls is FunctionType))
+    return row, row.holder.__code__.co_freevars[key] if row.how == CELL else str(key)
 
 
 def _homes(change: Change, rows: list[Row]) -> tuple[str, ...]:
     """The modules whose code may write to the place."""
-    row, _ = _named(change, rows)
+    row, name = _named(change, rows)
     owner = row.holder
-    if row.how != ATTRIBUTE:
+    if row.how != ATTRIBUTE or type(owner) is FunctionType:
         homes = [owner.__globals__.get("__name__")]
     else:
         classes = (*(owner.__mro__ if is_a(owner, type) else ()), *type(owner).__mro__)
         # An object may put itself into a table of another module.
         classes += type(change.key).__mro__ if change.how == ITEM and library_of(change.key) == change.library else ()
         homes = [it.__module__ for it in classes if library_of(it)]
-    return tuple(dict.fromkeys([change.path[0], *homes]))
+    near = tuple(dict.fromkeys([change.path[0], *homes]))
+    if row.how != ATTRIBUTE or (code := writers.of(near, name, is_table=row is not rows[0])).setters or code.fillers:
+        return near
+    return near + writers.elsewhere(near, rows[-2].key if len(rows) > 1 else None, name, is_table=row is not rows[0])
 
 
 def added_to(before: Any, now: Any) -> Iterator[Any]:

@@ -11,6 +11,7 @@ import inspect
 import sys
 from dataclasses import dataclass, field
 from types import CodeType
+from typing import Any
 
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.libraries import is_compiled_function, library_of
@@ -22,6 +23,8 @@ STORES = frozenset({"STORE_GLOBAL", "STORE_ATTR", "STORE_DEREF"})
 ADDS = frozenset("add append appendleft extend insert setdefault update".split())
 # The key between a table and its use has so many instructions at most.
 _NEAR = 6
+# The search for writers reads so many further modules at most.
+_MOST_IMPORTERS = 24
 
 
 @dataclass
@@ -57,6 +60,28 @@ def in_function(code: CodeType, name: str, *, is_table: bool) -> Writers:
     return _among([code], (), name, is_table=is_table)
 
 
+def elsewhere(homes: tuple[str, ...], root: Any, name: str, *, is_table: bool) -> tuple[str, ...]:
+    """The further modules that write to a place, for a library that keeps its state apart from its functions.
+
+    The place lies in the first of `homes`, or below its global `root`.
+    """
+    found = dict.fromkeys(it for key in (root, None) for it in _importers(homes[0], key, len(sys.modules)) if it not in homes)
+    return tuple(it for it in found if (code := of((it,), name, is_table=is_table)).setters or code.fillers)
+
+
+@functools.lru_cache(maxsize=1024)
+def _importers(home: str, key: Any, _modules: int) -> tuple[str, ...]:
+    """The modules of a package that have this global of `home`, or for None that module itself. In a small package all of them count.
+
+    The number of modules is an argument, because an import outdates the answer.
+    """
+    package, module = home.partition(".")[0], sys.modules.get(home)
+    wanted = id(module if key is None else holders.get(module, holders.ATTRIBUTE, key))
+    own = [(name, it) for name, it in list(sys.modules.items()) if type(name) is str and name.partition(".")[0] == package]
+    found = tuple(name for name, it in own if len(own) <= _MOST_IMPORTERS or wanted in map(id, list(holders.attributes(it).values())))
+    return found if len(found) <= _MOST_IMPORTERS else ()
+
+
 def _among(codes: list[CodeType], modules: tuple[str, ...], name: str, *, is_table: bool) -> Writers:
     found, guarded = Writers(), set[str]()
     for code in codes:
@@ -71,14 +96,15 @@ def _among(codes: list[CodeType], modules: tuple[str, ...], name: str, *, is_tab
         if not is_table and code.co_name == "__init__":
             continue
         found.reads_top |= any(steps[at + 1].argrepr == "-1" for at in loads)
-        has_result = not statements.returns_nothing(code)
+        has_result, is_fixed = not statements.returns_nothing(code), {"self", "cls"}.issuperset(_parameters(code))
         guarded.update(it.argval for at in tests for it in steps[at + 1 : at + _NEAR] if it.opcode in dis.hasname)
         for at in uses:
             if is_table and _use_of_table(steps, at) == "write":
                 is_read = steps[at + 1].argval == "setdefault" or any(_use_of_table(steps, it) == "read" for it in loads)
                 fills = is_read and has_result
             elif not is_table and steps[at].opname in STORES:
-                is_returned = any(it > at and steps[it + 1].opname == "RETURN_VALUE" for it in loads)
+                # A function that gets arguments, and does not look first, chooses the value.
+                is_returned = any(it > at and steps[it + 1].opname == "RETURN_VALUE" for it in loads) and (loads[0] < at or is_fixed)
                 is_guarded = any(it < at for it in tests) and any("CALL" in it.opname for it in steps)
                 fills = is_returned or is_guarded or any(_is_counted(steps, it) for it in loads)
             else:
@@ -177,5 +203,9 @@ def _takes_argument(code: CodeType, steps: Steps, at: int) -> bool:
         while steps[at].opname.endswith("_ATTR"):
             at -= 1
         value = steps[at - 1]
+    return value.opname.startswith(("LOAD_FAST", "LOAD_DEREF")) and value.argval in _parameters(code)
+
+
+def _parameters(code: CodeType) -> tuple[str, ...]:
     count = code.co_argcount + code.co_kwonlyargcount + (code.co_flags & (inspect.CO_VARARGS | inspect.CO_VARKEYWORDS)).bit_count()
-    return value.opname.startswith(("LOAD_FAST", "LOAD_DEREF")) and value.argval in code.co_varnames[:count]
+    return code.co_varnames[:count]
