@@ -25,12 +25,13 @@ from types import FunctionType, ModuleType
 from typing import Any
 
 from nbos_kernel.compat import cloudpickle
-from nbos_kernel.internal.settings import caches, first_use, obstacles, verdicts
+from nbos_kernel.internal.settings import caches, first_use, neighbours, obstacles, verdicts
 from nbos_kernel.internal.settings.census import Change
 from nbos_kernel.internal.settings.held_code import Held
+from nbos_kernel.internal.settings.neighbours import root_of
 from nbos_kernel.internal.settings.observer import Observer
 from nbos_kernel.internal.settings.referred import REFERRED
-from nbos_kernel.internal.settings.verdicts import Verdict, root_of
+from nbos_kernel.internal.settings.verdicts import Verdict
 from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.objects.libraries import KNOWN, library_of
 from nbos_kernel.objects.originals import MISSING
@@ -173,7 +174,7 @@ class LibraryState(Setting):
         judged: dict[str, dict[Any, tuple[Change, Verdict]]] = collections.defaultdict(dict)
         observer.late_tables.note(changes, is_new=True)
         changes = observer.late_tables.without_lazy(changes, observer.evidence, self._namespace)
-        found = verdicts.with_pointers(verdicts.without_own_work(list(self._judge(changes)), observer.evidence))
+        found = neighbours.with_pointers(neighbours.without_own_work(list(self._judge(changes)), observer.evidence))
         found += self._bound(scope.names)
         for change, verdict in (*found, *observer.late_tables.judge(found, changes, observer.evidence, self.stay)):
             if verdict > judged[change.library].get(change.place, (change, Verdict.CACHE))[1]:
@@ -209,8 +210,8 @@ class LibraryState(Setting):
 
     def _bound(self, names: Iterable[str]) -> Iterator[tuple[Change, Verdict]]:
         """A table or an options object in a variable is the library's own in every process, unless changes of it could be missed."""
-        rows, apart = self._census.rows, self._apart()
-        for value in map(self._namespace.get, names):
+        rows, apart, values = self._census.rows, self._apart(), list(map(self._namespace.get, names))
+        for value in (*values, *self.referred.late_globals(values, apart)):
             row = rows.get(id(value))
             if row is None or id(value) in self._paths or id(value) in apart or holders.is_value(type(value)):
                 continue
@@ -252,7 +253,7 @@ class LibraryState(Setting):
         counts = collections.Counter(holder for holder, how, _ in known.keys() | {it.place for it in changes} if how == ITEM)
         # A compiler fills thousands of places. After many of those, only the cell's own things count there.
         idle = collections.Counter[Any]()
-        stored = verdicts.in_stores(changes)
+        stored = neighbours.in_stores(changes)
         cloudpickle.MADE_LATE.update(verdicts.named_after_classes(changes, map(self._namespace.get, cell.names)))
         for change in changes:
             row = change.row
@@ -269,8 +270,8 @@ class LibraryState(Setting):
             if counts[id(change.holder)] <= _MOST_OTHER and verdicts.is_numbering(change):
                 self._add(change.library, change, Verdict.GIVEN).is_counter = True
                 continue
-            if verdicts.is_by_address(change, cell):
-                self.stay(change.library, f"{holders.text_of(change.path)} has the address of an object as a key")
+            if why := obstacles.of_process(change, cell):
+                self.stay(change.library, why)
                 continue
             if idle[root_of(change)] > _MOST_OTHER and change.place not in stored and not cell.is_in(change):
                 continue
@@ -295,6 +296,8 @@ class LibraryState(Setting):
                 if verdict is Verdict.MEANT:
                     self.stay(change.library, f"too much has changed in {holders.text_of(change.path)}")
             else:
+                if verdicts.is_late_counter(change):
+                    verdict = max(verdict, Verdict.GIVEN)
                 if row.anchor is None or verdict >= Verdict.GIVEN:
                     yield first_use.anchored(change), verdict
                 is_asked_for = change.how not in (ITEM, CONTENT) or cell.has(change.key) or id(change.now) in census.results
@@ -346,12 +349,12 @@ class LibraryState(Setting):
         left = (it for it, _ in judged.values() if it.place not in taken and it.how == ATTRIBUTE and not holders.is_fixed(it.now))
         half = {id(it.holder) for it in left}
         # A module has filled something that stays here, so another process must not hear that this work is done.
-        unfilled = verdicts.fillings(it for it in changes if it.place not in taken)
-        whole = {it.place for it in (*meant, *verdicts.beside_meant(judged.values()))}
+        unfilled = neighbours.fillings(it for it in changes if it.place not in taken)
+        whole = {it.place for it in (*meant, *neighbours.beside_meant(judged.values()))}
         for place, (change, verdict) in judged.items():
             if verdict is Verdict.OWN or verdict <= Verdict.LIKELY and change.now is True and id(change.holder) in half:
                 continue
-            if place in taken and verdicts.marks_as_done(change, verdict, unfilled, self._observer.evidence):
+            if place in taken and neighbours.marks_as_done(change, verdict, unfilled, self._observer.evidence):
                 continue
             if place in taken and has_key[place] and (place in whole or root_of(change) not in spoiled):
                 self._census.leave(place)

@@ -250,6 +250,9 @@ class Census:
             self.leave((id(row.holder), row.how, key))
         row.live, row.copy = None, {}
 
+    def has_late(self) -> bool:
+        return bool(self._late)
+
     def is_small(self, library: str) -> bool:
         return library in self._imported and len(self._imported[library].rows) < _LONG
 

@@ -39,7 +39,7 @@ def changes(made: Change, rows: list[Row], cell: Evidence, is_old: Callable[[Any
             continue
         for it in map(row.change, list(row.copy)[:_MOST_PLACES]):
             is_named = type(it.key) is str and (it.key.lstrip("_") in cell.stores or it.key in keywords)
-            if row.holder is made.now and _is_set_up(it, reached):
+            if row.holder is made.now and (_is_set_up(it, reached) or verdicts.is_late_counter(it)):
                 yield anchored(it), Verdict.GIVEN
             elif is_named or cell.has(it.now) or row.holder is made.now and type(it.now) in ATOMS and made.how != ITEM:
                 verdict = verdicts.judge(it, cell, is_old, is_fresh=True)

@@ -185,6 +185,7 @@ class Observer:
         self.evidence.codes.update(codes)
         for part in codes:
             self.evidence.names.update(part.co_names)
+            self.evidence.numbers.update(id(it) for it in statements.constants(part) if type(it) in (int, float))
             self.evidence.constants.update(it for it in statements.constants(part) if type(it) in (str, int, float) and it != "")
         if len(sys.modules) != self._modules:
             known = self._watches_of(self._users(codes.values()))

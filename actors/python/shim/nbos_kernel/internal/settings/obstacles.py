@@ -20,6 +20,17 @@ from nbos_kernel.settings import holders
 _MOST_BYTES = 1 << 18
 
 
+def of_process(change: Change, cell: verdicts.Evidence) -> str | None:
+    """Such a change looks like the library's own, but the cell depends on it."""
+    if verdicts.is_by_address(change, cell):
+        return f"{holders.text_of(change.path)} has the address of an object as a key"
+    if change.now is True and change.how == holders.ATTRIBUTE and change.row is not None and verdicts.is_named_as_done(str(change.key)):
+        code = verdicts.writers_of(change)
+        if code.is_required and (called := cell.names & (code.setters | code.starters)):
+            return f"{min(called)}() has set up only this process"
+    return None
+
+
 def of_place(change: Change, *, has_key: bool) -> str | None:
     if not has_key and change.now is not MISSING:
         return f"{holders.text_of(change.path)} has a key that means nothing in another process"

@@ -73,6 +73,11 @@ class Referred:
                 else:
                     self._refused.add(key)
 
+    def late_globals(self, values: Iterable[Any], captured: Container[int]) -> list[Any]:
+        """The globals that were made on demand, and to which the new values refer. Another process would find nothing under their names."""
+        new = [it for it in values if type(it) not in ATOMS and id(it) not in captured] if self._census.has_late() else []
+        return [it.holder for it in self._rows_below(new) if _is_late_global(it)]
+
     def _rows_below(self, values: Iterable[Any]) -> Iterator[Row]:
         work, seen, counts = list(values), {id(Context.namespace), id(Context.shell)}, collections.Counter[int]()
         for it in itertools.islice(work, _SAMPLE):
@@ -81,9 +86,9 @@ class Referred:
                 continue
             seen.add(id(it))
             counts[id(cls)] += 1
-            if (row := self._census.rows.get(id(it))) is not None and _is_data(row):
+            if (row := self._census.rows.get(id(it))) is not None:
                 yield row
-            elif len(work) < _SAMPLE and (id(cls) in _UNLIKE or counts[id(cls)] <= _OF_A_CLASS):
+            if (row is None or not _is_data(row)) and len(work) < _SAMPLE and (id(cls) in _UNLIKE or counts[id(cls)] <= _OF_A_CLASS):
                 work += [part for part in _first_parts(it) if type(part) not in ATOMS and part is not cls]
 
     def settle(self, changes: list[Change], members: Container[Any]) -> None:
@@ -127,6 +132,10 @@ class Referred:
 
 def _is_data(row: Row) -> bool:
     return row.anchor is None and not is_a(row.holder, type, ModuleType, FunctionType)
+
+
+def _is_late_global(row: Row) -> bool:
+    return row.anchor is not None and row.anchor[0] is row.parent and row.parent.parent is None and library_of(row.holder) is not None
 
 
 def _first_parts(it: Any) -> list[Any]:

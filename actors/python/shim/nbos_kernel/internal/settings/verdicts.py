@@ -19,7 +19,7 @@ from typing import Any
 from nbos_kernel.internal.objects import weak_tables
 from nbos_kernel.internal.objects.bindings import binder_of
 from nbos_kernel.internal.objects.by_class import module_name
-from nbos_kernel.internal.settings import leads, writers
+from nbos_kernel.internal.settings import choosers, leads, writers
 from nbos_kernel.internal.settings.census import Change, Row
 from nbos_kernel.objects.classify import ATOMS, HEAP_TYPE, defines, is_a, referents
 from nbos_kernel.objects.kind import known
@@ -37,9 +37,9 @@ _UUID = re.compile(r"[0-9a-f]{8}-?[0-9a-f]{4}-?4[0-9a-f]{3}-?[0-9a-f]{4}-?[0-9a-
 # Larger numbers are times, addresses or threads.
 _LARGEST = 1e9
 # So many objects of a value are looked at for its size, and for things of the cell.
-MOST_INSIDE, _MOST_NEAR = 2000, 100
-# A module with more own changes in one cell is preparing itself.
-_MUCH_WORK = 200
+MOST_INSIDE, MOST_NEAR = 2000, 100
+# Python has only one object for each integer up to this one.
+_SHARED = 1024
 _MAKERS = frozenset({"__init__", "__new__"})
 
 
@@ -67,6 +67,8 @@ class Evidence:
     codes: set[CodeType] = field(default_factory=set)
     # The identities of the values of its variables.
     objects: set[int] = field(default_factory=set)
+    # The identities of its constants that are numbers. `codes` keeps them alive.
+    numbers: set[int] = field(default_factory=set)
     # The places into which its set-up calls have put code.
     installed: set[Any] = field(default_factory=set)
     # The places that have changed during those calls, and the code to which the calls lead.
@@ -87,6 +89,8 @@ class Evidence:
         return self.has(change.key) or self.has(change.now) or change.key in self.stores
 
     def has(self, it: Any) -> bool:
+        if type(it) is float or (type(it) is int and abs(it) > _SHARED):
+            return id(it) in self.objects or id(it) in self.numbers
         return it in self.constants if type(it) is str else type(it) not in ATOMS and (id(it) in self.objects or _is_of_notebook(it))
 
 
@@ -123,9 +127,7 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
     if how == ATTRIBUTE and type(key) is str and key == "__class__":
         # Most objects that change their class are stand-ins, which load the real thing in every process.
         return Verdict.MEANT if _is_for_effect(change, rows, cell, writers_of(change).setters) else Verdict.OWN
-    if how == ATTRIBUTE and (
-        type(key) is not str or key[:2] == "__" and before is MISSING and cell.names.isdisjoint(writers_of(change).setters)
-    ):
+    if how == ATTRIBUTE and (type(key) is not str or key[:2] == "__" and before is MISSING and not _is_written_by(change, cell)):
         return Verdict.OWN
     if how == ATTRIBUTE and is_a(now, type) and binder_of(now) and now.__name__ == key and is_a(holder, type) and before is MISSING:
         return Verdict.OWN  # nanobind makes the class of an iterator at its first use
@@ -188,7 +190,8 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
         return Verdict.OWN
     if how == CONTENT and _OF_PROCESS.search(name) and cell.names.isdisjoint(code.setters) and ATOMS.issuperset(map(type, now)):
         return Verdict.OWN
-    if _is_of_process(key) or _is_of_process(now) and not is_literal and not code.takers:
+    is_time = type(now) is float and not is_table and not cell.names.isdisjoint(code.setters)
+    if _is_of_process(key) or _is_of_process(now) and not (is_literal or code.takers or is_time):
         return Verdict.OWN
     is_named = is_held or not cell.names.isdisjoint(above)
     # A cell calls a special method without its name.
@@ -198,6 +201,10 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
     if code.fillers and not (is_called or is_set_up) and not (is_literal and type(now) is not int):
         if not cell.names.isdisjoint(code.starters):
             return Verdict.ALONG if type(now) in (bool, int) and is_new else Verdict.MEANT
+        if not is_fresh and _is_chosen(change, rows, cell):
+            return Verdict.GIVEN
+        if now is True and not is_fresh and choosers.get_arguments(frozenset(code.fillers), cell.codes):
+            return Verdict.ALONG  # without this flag, another process would do the work again with the defaults
         if code.starters and how == ATTRIBUTE and type(now) is dict and any(map(_is_code_of_notebook, (*now, *now.values()))):
             return Verdict.GIVEN  # a class gets a table of its own when a metaclass registers the notebook's code
         # A flag that is cleared on demand says that some work is done, as one that is set does.
@@ -206,7 +213,7 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
             is_asked = how == ITEM and cell.has(key) and (is_made_here(key) or not cell.names.isdisjoint(code.fillers))
             return Verdict.ALONG if is_asked else Verdict.OWN
     added = tuple(added_to(before, now)) if how == CONTENT else now
-    parts = inside((key, added) if how == ITEM else added, lambda it: ends(it) or cell.has(it), _MOST_NEAR)
+    parts = inside((key, added) if how == ITEM else added, lambda it: ends(it) or cell.has(it), MOST_NEAR)
     is_given = any(map(cell.has, parts))
     if how == ATTRIBUTE and before is MISSING and not is_called and not is_fresh:
         if type(holder) is ModuleType and not code.setters and cell.has_word(key) and not _fills_itself(holder):
@@ -246,6 +253,14 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
     return Verdict.LIKELY if is_small or not is_new or code.setters and not is_table or how == CONTEXT else Verdict.ALONG
 
 
+def _is_chosen(change: Change, rows: list[Row], cell: Evidence) -> bool:
+    """Whether the cell has given arguments to a chooser of the place, or to the class whose only instance is there now."""
+    (row, name), cls = _named(change, rows), type(change.now)
+    is_only_one = change.key is cls or (change.how != ITEM and holders.is_holder(change.now) and library_of(cls) == change.library)
+    names = choosers.of(_homes(change, rows), name, is_table=row is not rows[0]) if row.how != LINK else frozenset()
+    return choosers.get_arguments(names | {cls.__name__} if is_only_one else names, cell.codes)
+
+
 def _is_for_effect(change: Change, rows: list[Row], cell: Evidence, names: set[str]) -> bool:
     """Whether the cell names one of these functions of the place, and that function has no result."""
     called = (names & cell.names) - _MAKERS
@@ -278,7 +293,7 @@ def is_by_address(change: Change, cell: Evidence) -> bool:
     if is_named_as_own(name) or not _is_for_effect(change, rows, cell, code.users):
         return False
     is_taken = key in cell.objects and not cell.names.isdisjoint(code.takers)
-    return is_taken or any(type(it) not in ATOMS and id(it) in cell.objects for it in inside(now, cell.has, _MOST_NEAR))
+    return is_taken or any(type(it) not in ATOMS and id(it) in cell.objects for it in inside(now, cell.has, MOST_NEAR))
 
 
 def _is_descriptor_of(holder: Any, obj: Any) -> bool:
@@ -294,6 +309,11 @@ def _is_loaded_privately(cls: type) -> bool:
     return is_compiled and vars(sys.modules.get(module_name(cls), sys)).get(cls.__name__) is not cls
 
 
+def _is_written_by(change: Change, cell: Evidence) -> bool:
+    code = writers_of(change)
+    return not cell.names.isdisjoint(code.setters | code.fillers)
+
+
 def _is_set_by(change: Change, rows: list[Row], cell: Evidence) -> bool:
     code = _writers(change, rows)[1]
     return not cell.names.isdisjoint(code.setters - code.fillers)
@@ -301,24 +321,6 @@ def _is_set_by(change: Change, rows: list[Row], cell: Evidence) -> bool:
 
 def _is_scalar(value: Any) -> bool:
     return type(value) in ATOMS or is_a(value, pathlib.PurePath)
-
-
-def without_own_work(judged: list[tuple[Change, Verdict]], cell: Evidence) -> list[tuple[Change, Verdict]]:
-    """A module may prepare hundreds of its objects at their first use, as a grammar or a schema. Some of these changes look like options,
-    but half of that work would damage another process. So only the cell's own things count there."""
-    deep = [(change.path[0], verdict <= Verdict.ALONG) for change, verdict in judged if type(root_of(change)) is tuple]
-    counts = collections.Counter(deep)
-    busy = {module for module, _ in counts if counts[module, True] > max(_MUCH_WORK, counts[module, False])}
-    return [
-        (change, verdict if change.path[0] not in busy or type(root_of(change)) is not tuple or cell.is_in(change) else Verdict.OWN)
-        for change, verdict in judged
-    ]
-
-
-def root_of(change: Change) -> Any:
-    """Changes below one global belong together, and so do those of a module's own globals and tables."""
-    module, steps = change.path
-    return module if len(steps) < 1 + (change.how in (ITEM, CONTENT, ORDER)) else (module, steps[0])
 
 
 def is_stored_by(change: Change, codes: Collection[CodeType]) -> bool:
@@ -385,80 +387,12 @@ def is_numbering(change: Change) -> bool:
     return "-=" not in code.ends and (code.numbers or (row.parent is None and code.ends >= {"+=", "use"}))
 
 
-def in_stores(changes: list[Change]) -> set[Any]:
-    """The places of the entries that lead from a name to an object and back."""
-    entries = [it for it in changes if it.how == ITEM]
-    named = {(id(it.key), id(it.now)): it.place for it in entries if type(it.key) is str and not holders.is_fixed(it.now)}
-    return {place for it in entries if (other := named.get((id(it.now), id(it.key)))) for place in (it.place, other)}
-
-
-def beside_meant(judged: Iterable[tuple[Change, Verdict]]) -> list[Change]:
-    """The further entries with the key of a meant one, in the tables next to it. Together they are one record."""
-    entries = [it for it in judged if it[0].how == ITEM and holders.is_key(it[0].key)]
-    records = {(it.path[0], it.path[1][:-1], it.key) for it, verdict in entries if verdict is Verdict.MEANT}
-    others = (it for it, verdict in entries if Verdict.OWN < verdict < Verdict.MEANT)
-    return [it for it in others if (it.path[0], it.path[1][:-1], it.key) in records]
-
-
-def with_pointers(judged: list[tuple[Change, Verdict]]) -> list[tuple[Change, Verdict]]:
-    """A registry often has a current entry, which looks like an object that is made on demand. It shares the verdict of that entry."""
-    entries: dict[int, tuple[Change, Verdict]] = {}
-    for change, verdict in judged:
-        if verdict > Verdict.ALONG and change.how in (ITEM, CONTENT) and change.row is not None:
-            values = added_to(change.before, change.now) if change.how == CONTENT else (change.now,)
-            entries |= {id(it): (change, verdict) for it in values if it is not MISSING and not holders.is_fixed(it)}
-
-    def verdict_of(change: Change, own: Verdict) -> Verdict:
-        if id(change.now) not in entries or change.how != ATTRIBUTE or change.row is None or is_named_as_cache(str(change.key)):
-            return own
-        entry, verdict = entries[id(change.now)]
-        code = writers_of(entry)
-        return own if writers_of(change).users.isdisjoint(code.setters | code.fillers) else max(own, verdict)
-
-    return [(change, verdict_of(change, verdict)) for change, verdict in judged]
-
-
-def fillings(changes: Iterable[Change]) -> list[Change]:
-    """One new entry of each table, and the attributes that have got an object."""
-    found = {}
-    for it in changes:
-        if (
-            it.row is None
-            or it.how == ORDER
-            or it.now is MISSING
-            or is_a(it.now, ModuleType)
-            or (type(it.key) is str and it.key[:2] == "__")
-        ):
-            continue
-        if it.before is MISSING if it.how == ITEM else type(it.now) not in ATOMS and not _is_empty(it.now):
-            found[id(it.holder), it.how == ITEM or it.key] = it
-    return list(found.values())
-
-
-def marks_as_done(change: Change, verdict: Verdict, filled: list[Change], cell: Evidence) -> bool:
-    """Whether the change notes that one of these was filled: by a flag, in a list, or by crossing the work off."""
-    _, holder, how, _, before, now, row = change
-    if row is None or not (how == CONTENT or now is MISSING or type(now) in (bool, type(None)) or _is_empty(now)):
+def is_late_counter(change: Change) -> bool:
+    """As `is_numbering`, for an attribute of an object that was made on demand. The whole object travels then."""
+    row, now = change.row, change.now
+    if row is None or row.anchor is None or row.anchor[0] is not row.parent or change.how != ATTRIBUTE or Context.has_older_nodes:
         return False
-    near = [it for it in filled if it.path[0] == change.path[0]]
-    if not near or verdict < Verdict.LIKELY:
-        return False
-    gone = tuple(added_to(now, before)) if how == CONTENT and before is not MISSING else before
-    if verdict is Verdict.LIKELY and any(type(it) is FunctionType for it in inside(gone, callable, _MOST_NEAR)):
-        return True
-    # Any other change may be an option. It is a mark only if nothing writes there but the code that fills.
-    name, code = _writers(change, list(_upwards(row)))
-    if not cell.names.isdisjoint((name, name.lstrip("_"), *code.users)) or (how != ATTRIBUTE and id(holder) in cell.objects):
-        return False
-    codes = map(writers_of, near)
-    fillers = {function for it in codes for function in (it.fillers | it.setters if verdict is Verdict.LIKELY else it.fillers)}
-    if now is MISSING or (how == CONTENT and not list(added_to(before, now))):
-        return not fillers.isdisjoint(code.users)
-    return set() < code.setters | code.fillers <= fillers
-
-
-def _is_empty(value: Any) -> bool:
-    return type(value) in (dict, list, set, tuple) and not value
+    return type(now) is int and 0 < now < _LARGEST and (code := writers_of(change)).numbers and "-=" not in code.ends
 
 
 def is_named_as_cache(name: str) -> bool:
@@ -466,7 +400,11 @@ def is_named_as_cache(name: str) -> bool:
 
 
 def is_named_as_own(name: str) -> bool:
-    return is_named_as_cache(name) or bool(_OF_PROCESS.search(name))
+    return is_named_as_cache(name) or is_named_as_done(name)
+
+
+def is_named_as_done(name: str) -> bool:
+    return bool(_OF_PROCESS.search(name))
 
 
 def is_mirror(change: Change) -> bool:
@@ -504,6 +442,11 @@ def _upwards(row: Row | None) -> Iterator[Row]:
     while row is not None:
         yield row
         row = row.parent
+
+
+def name_of(change: Change) -> str:
+    """The name that code has for the place, or for its table."""
+    return _named(change, list(_upwards(change.row)))[1]
 
 
 def writers_of(change: Change) -> writers.Writers:

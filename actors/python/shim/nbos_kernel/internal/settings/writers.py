@@ -8,6 +8,7 @@ from __future__ import annotations
 import dis
 import functools
 import inspect
+import itertools
 import sys
 from dataclasses import dataclass, field
 from types import CodeType
@@ -42,6 +43,8 @@ class Writers:
     tells_compiled_code: bool = False
     # A user reads the last item, as that of a stack of contexts.
     reads_top: bool = False
+    # A user raises an error while the place is false.
+    is_required: bool = False
     # One user both counts up and takes the number for something.
     numbers: bool = False
     # The fates of its value in all users, as `_end_of_expression` names them.
@@ -96,15 +99,15 @@ def _among(codes: list[CodeType], modules: tuple[str, ...], name: str, *, is_tab
         if not is_table and code.co_name == "__init__":
             continue
         found.reads_top |= any(steps[at + 1].argrepr == "-1" for at in loads)
-        has_result, is_fixed = not statements.returns_nothing(code), {"self", "cls"}.issuperset(_parameters(code))
+        found.is_required |= any(_raises_unless(steps, at) for at in tests)
+        has_result = not statements.returns_nothing(code)
         guarded.update(it.argval for at in tests for it in steps[at + 1 : at + _NEAR] if it.opcode in dis.hasname)
         for at in uses:
             if is_table and _use_of_table(steps, at) == "write":
                 is_read = steps[at + 1].argval == "setdefault" or any(_use_of_table(steps, it) == "read" for it in loads)
                 fills = is_read and has_result
             elif not is_table and steps[at].opname in STORES:
-                # A function that gets arguments, and does not look first, chooses the value.
-                is_returned = any(it > at and steps[it + 1].opname == "RETURN_VALUE" for it in loads) and (loads[0] < at or is_fixed)
+                is_returned = any(it > at and steps[it + 1].opname == "RETURN_VALUE" for it in loads)
                 is_guarded = any(it < at for it in tests) and any("CALL" in it.opname for it in steps)
                 fills = is_returned or is_guarded or any(_is_counted(steps, it) for it in loads)
             else:
@@ -158,6 +161,12 @@ def _is_tested(steps: Steps, at: int) -> bool:
     return False
 
 
+def _raises_unless(steps: Steps, at: int) -> bool:
+    jump, *after = itertools.dropwhile(lambda it: it.opname == "TO_BOOL", steps[at + 1 :])
+    ends = (it.opname for it in after if it.opname.startswith(("RAISE_", "STORE_", "POP_", "RETURN_")))
+    return jump.opname.endswith("_IF_TRUE") and next(ends, "") == "RAISE_VARARGS"
+
+
 def _is_one(step: dis.Instruction) -> bool:
     return step.opname == "LOAD_CONST" and step.argval == 1
 
@@ -203,9 +212,9 @@ def _takes_argument(code: CodeType, steps: Steps, at: int) -> bool:
         while steps[at].opname.endswith("_ATTR"):
             at -= 1
         value = steps[at - 1]
-    return value.opname.startswith(("LOAD_FAST", "LOAD_DEREF")) and value.argval in _parameters(code)
+    return value.opname.startswith(("LOAD_FAST", "LOAD_DEREF")) and value.argval in parameters(code)
 
 
-def _parameters(code: CodeType) -> tuple[str, ...]:
+def parameters(code: CodeType) -> tuple[str, ...]:
     count = code.co_argcount + code.co_kwonlyargcount + (code.co_flags & (inspect.CO_VARARGS | inspect.CO_VARKEYWORDS)).bit_count()
     return code.co_varnames[:count]
