@@ -48,6 +48,20 @@ class One(Client, metaclass=Meta): pass
 """,
         BY_CLASS,
     ),
+    "a class that is called to set up a singleton": (
+        """
+class Meta(type):
+    def __call__(cls):
+        if cls not in _by: _by[cls] = super().__call__()
+        return _by[cls]
+class Global(metaclass=Meta):
+    def __init__(self): self.client = None
+    def attach(self, client): self.client = client
+class initialize:
+    def __init__(self, n): Global().attach(Client(n))
+""",
+        ["import math; lib.initialize(math.floor(3.5)); None", "lib.Global().client.n"],
+    ),
     "a flag beside options": (
         """
 _options, _configured = {}, False

@@ -302,6 +302,7 @@ class LibraryState(Setting):
                     yield first_use.anchored(change), verdict
                 is_asked_for = change.how not in (ITEM, CONTENT) or cell.has(change.key) or id(change.now) in census.results
                 is_asked_for |= type(change.holder) is holders.CACHED and row.key in cell.names
+                is_asked_for |= change.key is type(change.now) and change.place in cell.set_up
                 if verdict <= Verdict.ALONG and (is_asked_for or change.place in cell.installed):
                     changes += census.since_result(rows := census.follow(change))
                     yield from first_use.changes(change, rows, cell, self._is_old)

@@ -141,7 +141,7 @@ def _magics(code: CodeType) -> Iterator[tuple[str, _Callee]]:
 
 
 def _called_by(piece: Piece) -> Iterator[tuple[str, _Callee]]:
-    """The functions of libraries that the code calls for their effect: they have no result, or the code ignores it and passes nothing."""
+    """The functions of libraries that the code calls for their effect: they have no result, or the code ignores it and passes no data."""
     yield from _magics(piece.code)
     for module, names, use, arguments in statements.chains(piece.code):
         if use is Use.SET or not calls.RULED.isdisjoint(names[-1:]):
@@ -153,7 +153,8 @@ def _called_by(piece: Piece) -> Iterator[tuple[str, _Callee]]:
         if type(owner) is holders.CACHED and names[-1] == caches.CLEAR and (library := library_of(vars(owner).get("__wrapped__"))):
             yield library, (None, owner)
         function = next(reversed(holders.functions_of(it)), None)
-        is_ignored = (use in (Use.DROPPED, Use.SHOWN) or (use is Use.PASSED and is_a(it, type))) and not arguments
+        has_data = any(type(value) not in ATOMS and not is_a(value, ModuleType) for value in map(piece.space.get, arguments))
+        is_ignored = (use in (Use.DROPPED, Use.SHOWN) and not arguments) or (use is not Use.READ and is_a(it, type) and not has_data)
         if (library := library_of(function or it)) and (is_ignored or (function and statements.returns_nothing(function.__code__))):
             yield library, (it, owner)
 
@@ -178,7 +179,8 @@ def _installs(change: Change, library: str) -> bool:
     if change.row is None or change.row.anchor is not None or (change.how == ATTRIBUTE and not is_a(change.holder, type, ModuleType)):
         return False
     value = tuple(verdicts.added_to(change.before, change.now)) if change.how == CONTENT else change.now
-    parts = verdicts.inside(value, lambda it: type(it) is FunctionType or (library_of(it) is not None and not callable(it)), _NEAR)
+    # A registry may wrap the function that it gets.
+    parts = verdicts.inside(value, lambda it: library_of(it) is not None and not callable(it), _NEAR)
     is_handler = is_a(change.key, type) or is_a(change.holder, type) and _package(change) != library
     return any((is_handler or callable(it)) and not is_a(it, ModuleType) and library_of(it) == library for it in parts)
 
