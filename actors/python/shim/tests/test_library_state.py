@@ -88,8 +88,8 @@ def work(name, x):
     if not _ready: _prepare()
     _number += 1
     _when = time.time()
-    if name not in _squares: _squares[name] = x * x
-    return _link(name) and _squares[name]
+    if (name, x) not in _squares: _squares[name, x] = x * x
+    return _link(name) and _squares[name, x]
 """
 
 # The cells, the question after a move, and its answer.

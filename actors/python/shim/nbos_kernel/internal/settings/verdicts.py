@@ -190,7 +190,7 @@ def _judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fr
         return Verdict.OWN
     if how == CONTENT and _OF_PROCESS.search(name) and cell.names.isdisjoint(code.setters) and ATOMS.issuperset(map(type, now)):
         return Verdict.OWN
-    is_time = type(now) is float and not is_table and not cell.names.isdisjoint(code.setters)
+    is_time = type(now) is float and not is_table and _is_for_effect(change, rows, cell, code.setters)
     if _is_of_process(key) or _is_of_process(now) and not (is_literal or code.takers or is_time):
         return Verdict.OWN
     is_named = is_held or not cell.names.isdisjoint(above)
@@ -482,7 +482,7 @@ def _homes(change: Change, rows: list[Row]) -> tuple[str, ...]:
     near = tuple(dict.fromkeys([change.path[0], *homes]))
     if row.how != ATTRIBUTE or (code := writers.of(near, name, is_table=row is not rows[0])).setters or code.fillers:
         return near
-    return near + writers.elsewhere(near, rows[-2].key if len(rows) > 1 else None, name, is_table=row is not rows[0])
+    return near + writers.elsewhere(near, rows[-2].key if len(rows) > 1 else None, name, len(sys.modules), is_table=row is not rows[0])
 
 
 def added_to(before: Any, now: Any) -> Iterator[Any]:

@@ -63,21 +63,19 @@ def in_function(code: CodeType, name: str, *, is_table: bool) -> Writers:
     return _among([code], (), name, is_table=is_table)
 
 
-def elsewhere(homes: tuple[str, ...], root: Any, name: str, *, is_table: bool) -> tuple[str, ...]:
+@functools.lru_cache(maxsize=4096)
+def elsewhere(homes: tuple[str, ...], root: Any, name: str, count: int, *, is_table: bool) -> tuple[str, ...]:
     """The further modules that write to a place, for a library that keeps its state apart from its functions.
 
-    The place lies in the first of `homes`, or below its global `root`.
+    The place lies in the first of `homes`, or below its global `root`. The `count` of modules tells that an import has outdated the answer.
     """
-    found = dict.fromkeys(it for key in (root, None) for it in _importers(homes[0], key, len(sys.modules)) if it not in homes)
+    found = dict.fromkeys(it for key in (root, None) for it in _importers(homes[0], key, count) if it not in homes and users((it,), name))
     return tuple(it for it in found if (code := of((it,), name, is_table=is_table)).setters or code.fillers)
 
 
 @functools.lru_cache(maxsize=1024)
-def _importers(home: str, key: Any, _modules: int) -> tuple[str, ...]:
-    """The modules of a package that have this global of `home`, or for None that module itself. In a small package all of them count.
-
-    The number of modules is an argument, because an import outdates the answer.
-    """
+def _importers(home: str, key: Any, _count: int) -> tuple[str, ...]:
+    """The modules of a package that have this global of `home`, or for None that module itself. In a small package all of them count."""
     package, module = home.partition(".")[0], sys.modules.get(home)
     wanted = id(module if key is None else holders.get(module, holders.ATTRIBUTE, key))
     own = [(name, it) for name, it in list(sys.modules.items()) if type(name) is str and name.partition(".")[0] == package]
