@@ -264,6 +264,14 @@ def test_a_library_that_asks_when_it_is_imported_waits_for_a_lease(notebook: Not
     assert notebook.why("len(layers)") == "'layers' leads to eager.Layer", "a process that has the library loads its objects at once"
 
 
+@pytest.mark.heavy
+def test_a_library_that_reads_the_configuration_of_torch_waits_for_a_lease(notebook: Notebook) -> None:
+    notebook.show(install(notebook, curious="import torch\nBUILD = torch.__config__.show()") + "import curious, sys, torch")
+    notebook.move()
+    assert notebook.why("len(curious.BUILD)") is not None
+    assert notebook.show("torch.ones(1).cuda().item(), 'PyTorch' in curious.BUILD") == "(1.0, True)"
+
+
 def test_an_object_that_asks_when_it_is_loaded_waits_for_a_lease(notebook: Notebook) -> None:
     path = install(notebook, lazy=ASKS + "class Array:\n    def __reduce__(self): return load, ()\ndef load(): has_gpu(); return Array()")
     notebook.show(path + "import lazy\nclass Model:\n    weights = lazy.Array()\nmodel = Model()")

@@ -26,7 +26,7 @@ LIBRARY = Library(
         _post_accumulate_grad_hooks _set_fp32_precision_setter _storage_Use_Count _untyped_storage _wrapped_by_lr_sched _wrapped_node
         _clear_storage_data_ptr_access_error_msg _set_storage_data_ptr_access_error_msg _construct_storage_from_data_pointer
         _cleanup_owners _dispatch_keys _dynamic _one_graph _orig_mod _raw_saved_other _raw_saved_self _recompile_limit _use_count
-        _torchdynamo_orig_backend""",
+        _torchdynamo_orig_backend _show_config""",
     files="""gpu/cuda.py gpu/sums.py gpu/torch_state.py kinds/tensor_device.py kinds/torch.py kinds/torch_history.py
         kinds/torch_memory.py settings/torch_options.py internal/gpu/arrivals.py internal/gpu/census.py internal/gpu/gate.py
         internal/kinds/twins.py kinds/torch_compile.py kinds/torch_small.py internal/kinds/torch_structs.py internal/gpu/peaks.py""",

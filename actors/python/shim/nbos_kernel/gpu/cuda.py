@@ -15,6 +15,7 @@ from nbos_kernel.internal.gpu.peaks import Peaks
 from nbos_kernel.internal.kinds.twins import plainly
 from nbos_kernel.kinds.torch_cuda import EVENTS
 from nbos_kernel.settings.setting import Setting
+from nbos_kernel.settings.visible import VISIBLE
 
 
 class Cuda:
@@ -26,6 +27,8 @@ class Cuda:
     def install(self, torch: Any) -> None:
         self.peaks.wrap(torch)
         EVENTS.install(torch)
+        # ``torch.__config__.show()`` counts the GPUs, and torch_geometric calls it when it is imported.
+        VISIBLE.watch_question(torch._C, "_show_config")
 
     def started(self) -> bool:
         return getattr(sys.modules.get("torch.cuda"), "_initialized", False) is True

@@ -72,6 +72,8 @@ class Tensor(Kind):
     def reduce(self, pickler: StatePickler, tensor: Any) -> Any:
         with torch._C.DisableTorchFunctionSubclass():
             if _is_ours(tensor):
+                if tensor.is_cuda and _other_owner(tensor.untyped_storage()) is not None:
+                    return pickler.pin(tensor, "it lies in the memory of an array of CuPy")
                 return self._reduce(pickler, tensor)
         if tensor.is_cuda and _is_dense(tensor) and not is_wrapper(tensor):
             return pickler.ordinary(on_host(tensor, real_class(type(tensor))))
@@ -413,6 +415,12 @@ def _share(walker: Walker, storage: Any, pointer: int) -> None:
     if not storage.resizable() and storage.device.type == "cpu":
         lender = _shared_array(storage)
         walker.push(_lender_of(walker, pointer, storage.nbytes()) if lender is None else lender)
+    elif storage.device.type == "cuda":
+        walker.push(_other_owner(storage))
+
+
+def _other_owner(storage: Any) -> Any:
+    return None if storage.resizable() or not storage.nbytes() else TWINS.other_owner(storage.data_ptr())
 
 
 def _shared_array(storage: Any) -> Any:

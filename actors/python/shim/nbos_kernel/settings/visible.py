@@ -104,6 +104,17 @@ class Visible:
         finally:
             self._refusing = None
 
+    def watch_question(self, module: Any, name: str) -> None:
+        """This compiled function asks CUDA itself, and so does not read the variable through Python."""
+        if self.is_on and (function := getattr(module, name, None)) is not None:
+
+            @functools.wraps(function)
+            def watched() -> Any:
+                self.read_by(sys._getframe(1))
+                return function()
+
+            setattr(module, name, watched)
+
     def read_by(self, frame: FrameType | None) -> None:
         while frame is not None:
             if frame.f_code.co_name == "<module>" and frame.f_globals.get("__name__") != "__main__":

@@ -75,6 +75,8 @@ class Twins:
         self.scratch: dict[int, Any] = {}
         # Storages that lie in another one, as that of `from_dlpack` does: a weak reference to each, its lender, and its offset in bytes.
         self.borrowed: dict[int, tuple[Any, int, int]] = {}
+        # The file of CuPy replaces this. It finds the memory of that library which has a given address.
+        self.other_owner: Callable[[int], Any] = lambda _: None
 
     def __iter__(self) -> Iterator[Twin]:
         return iter(list(self._by_device.values()))
