@@ -6,6 +6,7 @@
 
 #include <fcntl.h>
 #include <pthread.h>
+#include <signal.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include <time.h>
@@ -151,12 +152,27 @@ static void show_devices(void) {
     }
 }
 
+static void *wait_for_ever(void *unused) {
+    sigset_t all;
+    sigfillset(&all);
+    pthread_sigmask(SIG_BLOCK, &all, NULL);
+    while (pause()) {}
+    return unused;
+}
+
+/* Drivers 575 and 595 leave a thread of this name even if they find no device. NVIDIA does not document that. */
+static CUresult find_no_device(void) {
+    static pthread_t thread;
+    if (!thread && !pthread_create(&thread, NULL, wait_for_ever, NULL)) pthread_setname_np(thread, "cuda00001400006");
+    return NO_DEVICE;
+}
+
 CUresult cuInit(unsigned int flags) {
     ASK();
     if (flags) return INVALID_VALUE;
     if (owner == getpid()) return SUCCESS;
     show_devices();
-    if (!shown_count) return NO_DEVICE;
+    if (!shown_count) return find_no_device();
     snprintf(own_name, sizeof own_name, "%d-%lld", getpid(), began(getpid()));
     mkdir(AT("processes"), 0777);
     mkdir(AT("processes/%s", own_name), 0777);

@@ -282,10 +282,31 @@ def test_an_object_that_asks_when_it_is_loaded_waits_for_a_lease(notebook: Noteb
     assert notebook.why("1 + 1") is None
 
 
-def test_a_library_that_starts_cuda_is_not_imported_by_a_standby(notebook: Notebook) -> None:
-    notebook.show(install(notebook, cupy="import ctypes\nSTARTED = ctypes.CDLL('libcuda.so.1').cuInit(0)") + "import cupy")
+STARTS = "import ctypes\nSTARTED = ctypes.CDLL('libcuda.so.1').cuInit(0)"
+
+
+@pytest.mark.parametrize(("name", "lease"), [("cupy", True), ("unknown", True), ("above", True), ("unknown", False)])
+def test_a_library_that_starts_cuda_is_not_imported_by_a_standby(notebook: Notebook, name: str, lease: bool) -> None:
+    notebook.show(install(notebook, cupy=STARTS, unknown=STARTS, above="from unknown import STARTED"))
+    assert notebook.run(f"import {name}", lease).status == "ok"
+    assert notebook.here.cuda == [[it["uuid"] for it in notebook.gpus if lease]]
     notebook.move()
-    assert notebook.show("cupy.STARTED") == "0"
+    assert notebook.show(f"{name}.STARTED") == "0"
+
+
+def test_a_start_of_cuda_that_finds_no_gpu_and_says_nothing_is_seen(notebook: Notebook) -> None:
+    path = install(notebook, quiet="import ctypes\nCUDA = ctypes.CDLL('libcuda.so.1')\ndef has_gpu(): return CUDA.cuInit(0) == 0")
+    notebook.show(path + "import quiet", lease=False)
+    assert notebook.here.cuda == [], "a library that is only loaded has not asked"
+    assert notebook.show("quiet.has_gpu()", lease=False) == "False" and notebook.here.cuda == [[]]
+
+
+@pytest.mark.heavy
+def test_what_makes_torch_start_cuda_waits_for_a_lease(notebook: Notebook) -> None:
+    notebook.show(install(notebook, late="import torch\nONE = torch.ones(1).cuda()") + "import torch; x = torch.ones(1).cuda()")
+    notebook.show("import late; torch.backends.cuda.cufft_plan_cache.max_size = 7")
+    notebook.move()
+    assert notebook.show("(x + late.ONE).item(), torch.backends.cuda.cufft_plan_cache.max_size") == "(2.0, 7)"
 
 
 @pytest.mark.heavy

@@ -29,6 +29,7 @@ class Cuda:
         EVENTS.install(torch)
         # ``torch.__config__.show()`` counts the GPUs, and torch_geometric calls it when it is imported.
         VISIBLE.watch_question(torch._C, "_show_config")
+        VISIBLE.watch_question(torch._C, "_cuda_init")
 
     def started(self) -> bool:
         return getattr(sys.modules.get("torch.cuda"), "_initialized", False) is True

@@ -1,24 +1,30 @@
 """With which GPUs CUDA was started in this process. It reads CUDA_VISIBLE_DEVICES in the first call of whatever library, and never again.
 
 That the driver's library is loaded says nothing: cuBLAS loads it, and so does every ``import torch``. But the library itself can be
-asked whether it was started, which does not start it. A start that found no GPU leaves no trace there; it is known by its error,
-or by the library that has asked.
+asked whether it was started, which does not start it. After a start that found no GPU it answers as before. Such a start is known by
+the thread that it leaves. NVIDIA does not promise that thread, so the error of the start and the library that has asked count too.
 """
 
 from __future__ import annotations
 
 import ctypes
 import os
+import re
 from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
 
+from nbos_kernel.compat import stdlib
 from nbos_kernel.gpu.devices import Device
 from nbos_kernel.gpu.offload import Failed
 from nbos_kernel.internal.objects.catalog import Trait, libraries_with
+from nbos_kernel.settings.visible import VISIBLE
 
 # CUDA_ERROR_NOT_INITIALIZED, as cuda.h has it.
 _NOT_STARTED = 3
 # What torch, CUDA's runtime and those who call the driver say where no GPU is shown.
 _NONE_FOUND = ("No CUDA GPUs are available", "no CUDA-capable device", "CUDA_ERROR_NO_DEVICE", "cudaErrorNoDevice")
+_DRIVERS_THREAD = re.compile(rb"cuda[0-9a-f]{11}\n")
 # The errors after which, as cuda.h says, the process must end before it can use a GPU again.
 _LASTING = {
     226: "an invalid access to another GPU, or a hardware error",
@@ -59,6 +65,31 @@ class Driver:
         self.shown: tuple[str, ...] | None = None
         self._library: ctypes.CDLL | None = None
 
+    def watch_imports(self) -> None:
+        """A package whose import starts CUDA is an asker, also if it does so in compiled code. One is enough to make all others wait."""
+        begun: set[str] = set()
+
+        def before(name: str) -> None:
+            if self.shown is None and not (begun and "." in name) and not self._runs() and not self.has_tried():
+                begun.add(name)
+
+        def after(name: str) -> None:
+            if name in begun:
+                begun.discard(name)
+                if self._runs() or self.has_tried():
+                    VISIBLE.askers.add(name)
+
+        stdlib.around_imports(before, after)
+
+    def has_tried(self) -> bool:
+        """Whether something has called ``cuInit``, whatever that has found."""
+        if self._loaded():
+            for thread in Path("/proc/self/task").glob("*"):
+                with suppress(OSError):  # the thread has ended
+                    if _DRIVERS_THREAD.fullmatch((thread / "comm").read_bytes()):
+                        return True
+        return False
+
     def look(self, lent: Sequence[Device], error: str, *, found_none: bool) -> bool:
         """Called when a cell with these GPUs has ended, with its error, and whether a library may have learned that there is no GPU.
         True once: when CUDA was started since the last look."""
@@ -84,13 +115,15 @@ class Driver:
         code = 0 if synchronize is None else synchronize()
         return f"CUDA error {code}: {_LASTING[code]}" if code in _LASTING else None
 
-    def _runs(self) -> bool:
+    def _loaded(self) -> ctypes.CDLL | None:
         if self._library is None:
-            try:
+            with suppress(OSError):
                 self._library = ctypes.CDLL("libcuda.so.1", mode=os.RTLD_NOLOAD)
-            except OSError:
-                return False  # nothing has loaded it
-        return bool(self._library.cuDeviceGetCount(ctypes.byref(ctypes.c_int())) != _NOT_STARTED)
+        return self._library
+
+    def _runs(self) -> bool:
+        library = self._loaded()
+        return library is not None and library.cuDeviceGetCount(ctypes.byref(ctypes.c_int())) != _NOT_STARTED
 
 
 def is_lasting(error: BaseException) -> bool:

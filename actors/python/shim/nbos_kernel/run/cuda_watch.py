@@ -42,7 +42,8 @@ class CudaWatch:
         has_asked = may_have_asked = False
         if VISIBLE.is_on and not lent and DRIVER.shown is None and not VISIBLE.wants_none():
             has_asked = VISIBLE.was_asked or (has_jax_started() and not self._had_jax)
-            may_have_asked = (recorded_steps() != self._steps or not driver.NATIVE.isdisjoint(sys.modules)) and is_doubtful()
+            is_likely = recorded_steps() != self._steps or not driver.NATIVE.isdisjoint(sys.modules)
+            may_have_asked = (is_likely or DRIVER.has_tried()) and is_doubtful()
         if DRIVER.look(tuple(lent), error, found_none=has_asked or may_have_asked):
             self._side.send({"t": "cuda", "shown": list(DRIVER.shown or ())})
         if not VISIBLE.is_on or VISIBLE.wants_none():

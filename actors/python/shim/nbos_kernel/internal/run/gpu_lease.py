@@ -88,6 +88,7 @@ class GpuLease:
         if VISIBLE.is_on and not self._has_gate:
             self._has_gate = True
             after_import("torch", self.residents.install)
+            DRIVER.watch_imports()
 
     def gap(self) -> str | None:
         """Why code of the session could use a GPU without passing the gate."""
