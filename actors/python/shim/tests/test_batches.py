@@ -1,6 +1,7 @@
 """A change among many objects of libraries pickles only its batch, and all that they share is still shared after a crash."""
 
 import random
+from pathlib import Path
 
 import pytest
 from beside import CRASH, MOVE, check_beside_plain, with_library
@@ -131,6 +132,62 @@ def test_a_read_after_a_move_pickles_nothing_and_hides_no_later_change(library):
         session.run("x[5].log.append(1)")
         session.crash()
         assert session.run("x[5].log") == "[5, 1]"
+
+
+# It shows each look at its batch that a cell waits for. No library is foreign here, so only the cell's own code leads to it.
+COUNTED = """
+import random, traceback
+class Counted(random.Random):
+    def __reduce__(self):
+        with open("looked", "a") as file: file.write("x" * all("scrub" not in it.filename for it in traceback.extract_stack()))
+        return Counted, (0,)
+"""
+WINDOWS = FRAME + "a = np.zeros(30_000); x = [pd.DataFrame({'v': a[n * 100:][:100]}, copy=False) for n in range(300)]"
+
+
+def test_a_cell_looks_only_at_the_batches_of_the_items_that_it_picks():
+    with moving() as session:
+        session.run(COUNTED, WINDOWS + "; x[200].attrs['c'] = Counted(0); d = {'all': x}", "len(x)")
+        for code, is_looked_at in {
+            "x[100].v.sum()": False,
+            "print(len(x), d['all'][-1].shape, [it.shape for it in x[90:110]], a.sum())": False,
+            "x[200].v.sum()": True,
+            "[it.shape for it in d['all']];": True,
+            "n = 200; x[n].shape": True,
+        }.items():
+            shown = session.attempt(f"open('looked', 'w').close(); {code}").reply
+            assert shown["status"] == "ok" and bool(Path(session.directory, "looked").read_text()) == is_looked_at, code
+
+
+PICKS = """
+x[100]['w'] = 1
+d['all'][-3]['w'] = 2
+for it in x[150:153]: it['w'] = 3
+one = x[250]
+one['w'] = 4
+x[170].iloc[0, 0] = 5
+a[25_005] = 6
+x[210].v.values.base[28_000] = 7
+x[120]; x[121]
+_['w'] = 8
+f = lambda: x[190].insert(0, 'w', 9)
+x[5].shape; f()
+x[130], x[220] = x[220], x[130]; x[130]['w'] = 10; x[130], x[220] = x[220], x[130]
+x.reverse(); x[40]['w'] = 11; x.reverse()
+n = 270; x[n]['w'] = 12
+%time x[280]['w'] = 13
+len = lambda it: it[290].insert(0, 'w', 14)
+len(x)
+""".strip().splitlines()
+
+
+@pytest.mark.parametrize("stride", [6, pytest.param(1, marks=pytest.mark.heavy)])
+def test_a_change_through_a_picked_item_is_safe_at_the_reply(stride):
+    steps = [WINDOWS + "; d = {'all': x}"]
+    for at, code in enumerate(PICKS, 1):
+        shown = "print([(n, it.to_numpy().sum()) for n, it in enumerate(x) if it.to_numpy().any()])"
+        steps += [code.replace("%time", "%%capture\n%time"), *[CRASH, shown, "x.append(x.pop().copy(deep=False))"] * (at % stride == 0)]
+    check_beside_plain(steps)
 
 
 def test_the_groups_of_a_frame_have_their_memory_once_after_a_crash():

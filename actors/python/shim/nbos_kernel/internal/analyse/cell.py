@@ -10,7 +10,7 @@ from types import CodeType
 
 from IPython.core.inputtransformer2 import TransformerManager
 
-from nbos_kernel.internal.analyse import leftovers, magics
+from nbos_kernel.internal.analyse import leftovers, magics, picks
 from nbos_kernel.internal.objects import parsing
 from nbos_kernel.objects.bytecode import BY_DATA, code_names, code_stores, code_variables
 
@@ -66,6 +66,10 @@ class Cell:
     @cached_property
     def leftovers(self) -> set[str]:
         return leftovers.among(self.statements)
+
+    @cached_property
+    def picks(self) -> dict[str, list[picks.Pick]]:
+        return picks.among(self.statements)
 
     @cached_property
     def magics(self) -> list[magics.Magic]:

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from types import CodeType
 
 from nbos_kernel.internal.analyse.cell import Cell, of_python, read
+from nbos_kernel.internal.analyse.picks import WHOLE, Pick
 
 
 @dataclass
@@ -25,6 +26,7 @@ class Plan:
     targets: set[tuple[str, ...]] = field(default_factory=set)
     texts: set[str] = field(default_factory=set)
     codes: list[CodeType] = field(default_factory=list)
+    cells: list[Cell] = field(default_factory=list)
     # These of the names stand only after a dot.
     attributes: set[str] = field(default_factory=set)
     leftovers: set[str] = field(default_factory=set)
@@ -40,7 +42,11 @@ class Plan:
         except (SyntaxError, ValueError):
             self.everything = True
 
+    def picks(self, name: str) -> list[Pick]:
+        return [pick for cell in self.cells if name in cell.names for pick in cell.picks.get(name, [WHOLE])]
+
     def _add(self, cell: Cell) -> None:
+        self.cells.append(cell)
         variables = (self.names - self.attributes) | cell.variables
         self.names |= cell.names
         self.attributes = self.names - variables

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
+from nbos_kernel.internal.analyse.picks import Pick
 from nbos_kernel.internal.groups.walk import Facts
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.segments import Store
@@ -39,7 +40,8 @@ class Island:
     size: int = 0
     hooked: int = 0
     seal: int | None = None
-    shared_seals: list[int | None] = field(default_factory=list)
+    # The seals of its imports, by their identities.
+    shared_seals: dict[tuple[int, ...], int | None] = field(default_factory=dict)
     # `Groups.doubts` when the seal last held, or None if code could reach the island since.
     looked: int | None = None
 
@@ -77,6 +79,8 @@ class Routes:
     unnamed: list[str] = field(default_factory=list)
     # The weight of the batches that have become mainland.
     dissolved: int = 0
+    # Code has used these parts of variables since the batches were compared.
+    picks: list[tuple[str, Pick]] = field(default_factory=list)
 
     @functools.cached_property
     def batches(self) -> frozenset[int]:
@@ -94,6 +98,8 @@ class Routes:
             found |= further
         return found
 
-    def doubt(self, names: Iterable[str]) -> None:
-        for name in self.reached(names).intersection(self.islands):
+    def doubt(self, parts: Iterable[str], variables: set[str]) -> None:
+        """Nearly every variable leads to the one that holds the batches, so the `picks` have to tell which of these code could reach."""
+        figures = {name for name in self.reached(variables).intersection(self.islands) if not self.islands[name].is_batch}
+        for name in self.reached(parts).intersection(self.islands) | figures:
             self.islands[name].looked = None

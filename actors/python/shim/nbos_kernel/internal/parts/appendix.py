@@ -39,7 +39,7 @@ def wanted(session: Session, members: list[str]) -> dict[str, list[str]]:
             found.setdefault(own.key, [])
         if name in session.namespace and session.bindings.ids.get(name) != id(value := session.namespace[name]):
             other = groups.owner.get(id(_targets(value, groups.owner)[0]))
-            if other is not None and other is not own and (other.core or other).seal is not None and not other.pins:
+            if other is not None and other is not own and (other.core or other).seal is not None and not (other.pins or other.routes):
                 found.setdefault(other.key, []).append(name)
     return found
 

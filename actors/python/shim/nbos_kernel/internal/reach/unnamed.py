@@ -17,6 +17,7 @@ from types import CodeType
 from typing import Any, NamedTuple
 
 from nbos_kernel.internal.analyse.cell import DYNAMIC
+from nbos_kernel.internal.analyse.picks import WHOLE
 from nbos_kernel.internal.analyse.plan import Plan
 from nbos_kernel.internal.groups.groups import NOTHING
 from nbos_kernel.internal.reach.holds import Holds
@@ -128,9 +129,11 @@ class Unnamed:
             reads = set[str]()
             self._groups.closure(touched, reads)
             is_unknown = is_unknown or plan.everything or not reads.isdisjoint(DYNAMIC)
-            names = names.union(plan.names, reads, self._names, self.in_texts(plan, touched))
+            names = names.union(reads, self._names, self.in_texts(plan, touched), self._session.history.behind(plan.names))
             for group, routes in groups:
-                routes.doubt(routes.parts if is_unknown else names.union(self.holds.exposed_parts(group) if self.is_foreign else ()))
+                routes.doubt(routes.parts if is_unknown else self.holds.exposed_parts(group) if self.is_foreign else (), names | plan.names)
+                if routes.batches:
+                    routes.picks += [(name, it) for name in group.names for it in ([WHOLE] if name in names else plan.picks(name))]
 
     def after(self, plan: Plan, names: set[str], reached: list[str]) -> None:
         """The cell's variables are captured. The cell itself may have made the pinned object or the callback that keeps a part of them."""
