@@ -154,9 +154,19 @@ def test_a_cell_looks_only_at_the_batches_of_the_items_that_it_picks():
             "x[200].v.sum()": True,
             "[it.shape for it in d['all']];": True,
             "n = 200; x[n].shape": True,
+            "n = 99; print(x[n].shape)": False,
         }.items():
             shown = session.attempt(f"open('looked', 'w').close(); {code}").reply
             assert shown["status"] == "ok" and bool(Path(session.directory, "looked").read_text()) == is_looked_at, code
+
+
+def test_a_library_gets_its_look_at_the_batches_only_while_it_holds_a_part(library):
+    with moving() as session:
+        session.run(COUNTED, library, PLAIN + "; x[600].link = Counted(0)", "len(x)")
+        assert session.run("open('looked', 'w').close(); lib.Item(x[300].n)") and Path(session.directory, "looked").read_text() == ""
+        session.run("lib.keep(x[500].log)", "x[300].n", "lib.write(); x[300].n")
+        session.crash()
+        assert session.run("x[500].log") == "[7]"
 
 
 PICKS = """
@@ -175,6 +185,11 @@ x[5].shape; f()
 x[130], x[220] = x[220], x[130]; x[130]['w'] = 10; x[130], x[220] = x[220], x[130]
 x.reverse(); x[40]['w'] = 11; x.reverse()
 n = 270; x[n]['w'] = 12
+x[n]['u'] = 15; n = 9
+for n in (260, 9): n > 9 and x[n].insert(0, 'w', 16)
+(lambda n: x[n].insert(0, 'w', 17))(240)
+def h():\\n global n; n = 9
+n = 230; x[n]['w'] = 18; h()
 %time x[280]['w'] = 13
 len = lambda it: it[290].insert(0, 'w', 14)
 len(x)
@@ -186,7 +201,10 @@ def test_a_change_through_a_picked_item_is_safe_at_the_reply(stride):
     steps = [WINDOWS + "; d = {'all': x}"]
     for at, code in enumerate(PICKS, 1):
         shown = "print([(n, it.to_numpy().sum()) for n, it in enumerate(x) if it.to_numpy().any()])"
-        steps += [code.replace("%time", "%%capture\n%time"), *[CRASH, shown, "x.append(x.pop().copy(deep=False))"] * (at % stride == 0)]
+        steps += [
+            code.replace("%time", "%%capture\n%time").replace("\\n", "\n"),
+            *[CRASH, shown, "x.append(x.pop().copy(deep=False))"] * (at % stride == 0),
+        ]
     check_beside_plain(steps)
 
 

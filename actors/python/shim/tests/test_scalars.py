@@ -50,6 +50,11 @@ def test_a_column_loads_as_its_values(name: str) -> None:
         assert pickled.count(pickle.REDUCE + pickle.MEMOIZE) < 50
 
 
+def test_many_uuids_keep_their_numbers_and_their_safety() -> None:
+    making = "from uuid import *; ids = [UUID(int=n << 110, is_safe=SafeUUID(0 if n == 700 else None)) for n in range(30_000)]"
+    check_beside_plain([making, CRASH, "print(sum(it.int for it in ids), [(it, it.is_safe) for it in ids[700::9000]])"])
+
+
 TABLES = [
     "np.rec.fromarrays([np.arange(9000), np.ones(9000)], names='a,b')",
     "np.zeros(3000, [('a', 'i1'), ('b', 'f4', 2)])[::-1]",

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from types import CodeType
 
 from nbos_kernel.internal.analyse.cell import Cell, of_python, read
-from nbos_kernel.internal.analyse.picks import WHOLE, Pick
+from nbos_kernel.internal.analyse.picks import WHOLE, Pick, without
 
 
 @dataclass
@@ -42,8 +42,10 @@ class Plan:
         except (SyntaxError, ValueError):
             self.everything = True
 
-    def picks(self, name: str) -> list[Pick]:
-        return [pick for cell in self.cells if name in cell.names for pick in cell.picks.get(name, [WHOLE])]
+    def picks(self, name: str, unsure: set[str]) -> list[Pick]:
+        """Other code may have set the `unsure` variables. So may the code around a magic, and that in it."""
+        unsure = unsure if len(self.cells) == 1 else self.names
+        return [without(unsure, pick) for cell in self.cells if name in cell.names for pick in cell.picks.get(name, [WHOLE])]
 
     def _add(self, cell: Cell) -> None:
         self.cells.append(cell)

@@ -170,7 +170,7 @@ class Capture:
             _warn(*session.descriptors.prepare(self._plan.names | reads))
             session.places.before(self._scope())
             if self._unnamed.is_foreign or session.libraries.is_called():
-                self._unnamed.count(self._before, is_first=self._is_looked_at and not self.narrow)
+                self._unnamed.count(self._plan, self._before, is_first=self._is_looked_at and not self.narrow)
             self._background.note_workers()  # only now, because a thread that runs may let go of an object that it has changed
         self._before |= CONSTANTS.before(self._plan.codes, self._before, session)
         if session.groups.unknown:

@@ -79,6 +79,8 @@ class Routes:
     unnamed: list[str] = field(default_factory=list)
     # The weight of the batches that have become mainland.
     dissolved: int = 0
+    # A count of references could not show that no library holds a part of the group.
+    is_held: bool = False
     # Code has used these parts of variables since the batches were compared.
     picks: list[tuple[str, Pick]] = field(default_factory=list)
 

@@ -8,6 +8,7 @@ import io
 import operator
 import pickle
 import sys
+import uuid
 import zoneinfo
 from collections.abc import Callable
 from contextlib import suppress
@@ -121,6 +122,8 @@ def _column_of(cls: Any) -> Callable[[list[Any]], Any] | None:
         return CONSTANTS[cls].column
     if cls in _FIELDS:
         return _by_fields
+    if cls is uuid.UUID:
+        return _by_numbers
     return _of_numpy if module_name(cls) == "numpy" and sys.modules["numpy"].dtype(cls).kind in _KINDS else COLUMNS.get(cls)
 
 
@@ -129,6 +132,13 @@ def _by_fields(times: list[Any]) -> Any:
     if "tzinfo" in _FIELDS[cls] and any(map(operator.attrgetter("fold"), times)):
         return times  # the constructor takes that only as a keyword
     return Call(map, cls, *(list(map(operator.attrgetter(name), times)) for name in _FIELDS[cls]))
+
+
+def _by_numbers(ids: list[uuid.UUID]) -> Any:
+    """The number is the constructor's fifth argument, and `is_safe` can only be a keyword."""
+    if list(map(operator.attrgetter("is_safe"), ids)).count(uuid.SafeUUID.unknown) < len(ids):
+        return ids
+    return Call(map, uuid.UUID, *[[None] * len(ids)] * 4, list(map(operator.attrgetter("int"), ids)))
 
 
 def _of_numpy(scalars: list[Any]) -> Any:

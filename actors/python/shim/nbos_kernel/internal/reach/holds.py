@@ -132,11 +132,20 @@ class Holds:
             if self._looks[group.key] != _look_with_count(group):
                 continue
             with suppress(Exception, scanner.Refused):  # a metaclass may refuse anything
-                parts = reachable.parts(self._session, group, self._named(), has_slow_hooks=_has_slow_hooks(group))
-                if not parts:
-                    self._tokens.pop(group.key, None)
-                elif is_first and (seal := self._seal(group, parts)) is not None:
+                if (parts := self._reachable(group)) and is_first and (seal := self._seal(group, parts)) is not None:
                     group.watched = parts, seal
+
+    def clear_batches(self, group: Group) -> None:
+        """Foreign code is about to get some items of this group. The other batches need no look if no library holds any part of it."""
+        if (routes := group.routes) and not routes.is_held and self.exposed_parts(group) and _look_with_count(group):
+            routes.is_held = True
+            with suppress(Exception, scanner.Refused):
+                routes.is_held = bool(self._reachable(group))
+
+    def _reachable(self, group: Group) -> list[Any]:
+        if not (parts := reachable.parts(self._session, group, self._named(), has_slow_hooks=_has_slow_hooks(group))):
+            self._tokens.pop(group.key, None)
+        return parts
 
     def _seal(self, group: Group, parts: list[Any]) -> int | None:
         with suppress(Interrupted), neutral(), self._session.costs.of(group.members):

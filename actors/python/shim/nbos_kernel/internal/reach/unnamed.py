@@ -115,9 +115,12 @@ class Unnamed:
         for code in {id(it): it for group in self._groups.of(reached) for it in group.facts.codes}.values():
             note(code)
 
-    def count(self, reached: set[str], *, is_first: bool) -> None:
+    def count(self, plan: Plan, reached: set[str], *, is_first: bool) -> None:
         """Foreign code is about to run. A group to which a callback leads gets its look anyway."""
         self.holds.clear(reached | self._groups.closure(self._names, set()), is_first=is_first)
+        for group in self._groups.of(reached):
+            if group.routes and group.routes.batches and any(pick for name in group.names for pick in plan.picks(name, set())):
+                self.holds.clear_batches(group)
 
     def widened(self, scope: Scope) -> Scope:
         """Any setter may also hide in the user's modules, which are read in part, behind an assigned attribute or a computed name."""
@@ -129,11 +132,12 @@ class Unnamed:
             reads = set[str]()
             self._groups.closure(touched, reads)
             is_unknown = is_unknown or plan.everything or not reads.isdisjoint(DYNAMIC)
-            names = names.union(reads, self._names, self.in_texts(plan, touched), self._session.history.behind(plan.names))
+            unsure = reads.union(self._names, self.in_texts(plan, touched), self._session.history.behind(plan.names), ("_", "__", "___"))
+            names = names | unsure
             for group, routes in groups:
                 routes.doubt(routes.parts if is_unknown else self.holds.exposed_parts(group) if self.is_foreign else (), names | plan.names)
                 if routes.batches:
-                    routes.picks += [(name, it) for name in group.names for it in ([WHOLE] if name in names else plan.picks(name))]
+                    routes.picks += [(name, it) for name in group.names for it in ([WHOLE] if name in names else plan.picks(name, unsure))]
 
     def after(self, plan: Plan, names: set[str], reached: list[str]) -> None:
         """The cell's variables are captured. The cell itself may have made the pinned object or the callback that keeps a part of them."""
