@@ -33,6 +33,8 @@ const VACATES_WITHIN: Micros = 30_000_000;
 #[derive(Default)]
 pub(super) struct Cuda {
     started: Option<Started>,
+    /// CUDA has started without a GPU. This outlives the process until the next one starts.
+    found_none: bool,
     pub(super) children: Children,
     /// The time at which the process has dropped its copies, or has to have done so.
     vacates_until: Micros,
@@ -97,6 +99,7 @@ impl Cuda {
                 let _ = myself.cast(Message::GpusSpared(id));
             }
         });
+        self.found_none = shown.is_empty();
         self.started = Some(Started {
             shown,
             devices,
@@ -104,6 +107,11 @@ impl Cuda {
             _watch: ScopedTask::new(watch),
         });
         self.children.has_cuda = true;
+    }
+
+    /// The variable that warns the next process. An import may have started CUDA without a GPU, and would do so again before the lease.
+    pub(super) fn take_warning(&mut self) -> Option<(String, String)> {
+        std::mem::take(&mut self.found_none).then(|| ("NBOS_FOUND_NO_GPU".to_owned(), "1".to_owned()))
     }
 
     /// Has the process let go of all copies on GPUs.

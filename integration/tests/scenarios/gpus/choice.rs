@@ -125,6 +125,33 @@ async fn a_session_that_has_started_cuda_never_reaches_a_gpu_without_a_lease() {
 }
 
 #[tokio::test]
+async fn a_library_whose_import_starts_cuda_unseen_finds_a_gpu_after_a_move_and_a_crash() {
+    let Some(drivers) = Drivers::with_gpus(2, &this_test()) else {
+        return;
+    };
+    let cluster = drivers.hosts(&[&[0], &[1], &[]], None).await;
+    cluster.whole().await;
+    let folder = cluster.path("site-packages");
+    let source = "import ctypes\nSTARTED = ctypes.CDLL('libcuda.so.1').cuInit(0)";
+    std::fs::create_dir(&folder).expect("a folder");
+    std::fs::write(folder.join("late.py"), source).expect("a library");
+    let (kernel, mut cells) = open(&cluster, "python3").await;
+    cells.ok(&format!("{WORK}work()")).await;
+    cells
+        .ok(&format!("import sys; sys.path.append({folder:?}); import late"))
+        .await;
+
+    let shown = "work(); print(late.STARTED, 'NBOS_FOUND_NO_GPU' in __import__('os').environ)";
+    kernel.settled().await;
+    kernel.handover(None).await;
+    assert_eq!(cells.ok(shown).await, "0 False\n");
+    for replica in kernel.settled().await.replicas {
+        kill_9(replica.pid.expect("a process"));
+    }
+    assert_eq!(cells.ok(shown).await, "0 False\n");
+}
+
+#[tokio::test]
 async fn the_magics_stack_with_others_and_explain_themselves() {
     let cluster = Cluster::start().await;
     let (kernel, mut cells) = open(&cluster, "python3").await;

@@ -137,7 +137,9 @@ impl Cuda {
 
     /// The process is gone, with what it had on GPUs: no cell waits for it.
     pub(in crate::replica) fn lose_process(&mut self, cx: &Context, leases: &Leases) {
-        if let Some(leased) = std::mem::take(self).grant(leases) {
+        let mut lost = std::mem::take(self);
+        self.found_none = lost.found_none;
+        if let Some(leased) = lost.grant(leases) {
             cx.tell(leased);
         }
     }

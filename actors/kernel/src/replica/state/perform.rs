@@ -106,7 +106,8 @@ impl State {
                 self.cuda.lose_process(cx, &self.leases);
                 let chunks = chunks.limited(self.storage.limit.clone());
                 cx.note_python(Status::Starting, None);
-                let given = self.directory.enter(cx);
+                let mut given = self.directory.enter(cx);
+                given.env.extend(self.cuda.take_warning());
                 self.process.start(cx, given, self.directory.project(cx, core), chunks);
             }
             ChildCommand::Kill => self.end_process("ended on purpose: it did not hold the session's state"),

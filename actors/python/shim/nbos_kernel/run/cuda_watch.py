@@ -27,10 +27,20 @@ class CudaWatch:
         self._told: set[str] = set()
         # As the cell began.
         self._steps, self._had_jax = 0, False
+        # Something that this process has loaded without a lease has started CUDA.
+        self._is_spoiled = False
+
+    def loaded(self) -> None:
+        """The replica hears of it with its next question, because it does not listen to a spare. A wary process has no better successor."""
+        if VISIBLE.is_on and DRIVER.shown is None and not (VISIBLE.is_wary or gpus()):
+            self._is_spoiled |= DRIVER.has_tried()
+
+    def has_news(self) -> bool:
+        return VISIBLE.was_asked or self._is_spoiled
 
     def between(self) -> None:
         """A message from the page or a thread may have started CUDA, or asked for it. On any thread."""
-        if DRIVER.look(gpus(), "", found_none=VISIBLE.was_asked):
+        if DRIVER.look(gpus(), "", found_none=self.has_news()):
             self._side.send({"t": "cuda", "shown": list(DRIVER.shown or ())})
 
     def before(self) -> None:

@@ -492,7 +492,7 @@ class Kernel(TurnKernel):
         if header["t"] == "touches":
             code, names = told.question(header)
             self._arrivals += 1  # a pass over the session gives way
-            if VISIBLE.was_asked and not self._running:
+            if self._watch.has_news() and not self._running:
                 self._watch.between()
             why = "another cell runs" if self._running else self._why_gpus(code)
             self._side.send(

@@ -40,6 +40,8 @@ class Visible:
         self.was_asked = False
         # Modules of the session that have asked while they were imported.
         self.askers: set[str] = set()
+        # The process before this one found no GPU, so any library may be an asker.
+        self.is_wary = False
         # It is called before the notebook's text changes.
         self.before_change: Callable[[], None] = lambda: None
         # It is called before a library asks, with None, and before a child process starts, with its command. It may get a lease.
@@ -49,6 +51,7 @@ class Visible:
 
     def watch(self) -> None:
         """Begins, if the host hides its GPUs. It is called before the state of the notebook begins."""
+        self.is_wary |= os.environ.pop("NBOS_FOUND_NO_GPU", None) is not None
         if not self.is_on and os.environ.get(NAME) == "":
             self.is_on = True
             _watch_environ(self)

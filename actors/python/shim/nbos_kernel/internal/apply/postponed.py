@@ -6,6 +6,7 @@ A standby has no lease. A library that asks there learns that there is no GPU an
 - in a session that has imported an *asker*, whatever names a package that is not known to stay on the processor, for that may import the
   asker. The askers are `NATIVE`, and the modules that the session has seen asking while they were imported. One that this process
   has imported does not ask again, unless its objects are `ON_GPUS`;
+- the same in a process whose predecessor has started CUDA without a GPU. Nobody sees a question in compiled code while CUDA runs;
 - whatever asks all the same, which `Postponed` ends before it has an answer.
 """
 
@@ -73,7 +74,7 @@ def suspects(packages: set[str]) -> set[str]:
     if not VISIBLE.is_on:
         return set()
     askers = packages & (ON_GPUS | {name.partition(".")[0] for name in NATIVE | VISIBLE.askers if name not in sys.modules})
-    return askers and askers | (packages - _HARMLESS - sys.stdlib_module_names)
+    return askers | (packages - _HARMLESS - sys.stdlib_module_names) if askers or VISIBLE.is_wary else set()
 
 
 def must_wait(group: dict[str, Any], body: Body, packages: set[str]) -> bool:

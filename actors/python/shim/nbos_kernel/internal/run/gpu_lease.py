@@ -161,6 +161,7 @@ class GpuLease:
 
     def loaded(self, *, has_threads: bool) -> None:
         """The process has applied a change of the session."""
+        self._watch.loaded()
         if has_threads:
             self.arrived()
         elif VISIBLE.is_on:
