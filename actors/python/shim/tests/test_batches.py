@@ -169,6 +169,12 @@ def test_a_library_gets_its_look_at_the_batches_only_while_it_holds_a_part(libra
         assert session.run("x[500].log") == "[7]"
 
 
+def test_a_cache_that_no_seal_reads_leads_to_its_batches():
+    """pandas 2 fills this cache by itself."""
+    making = "import pandas as pd; df = pd.DataFrame([range(1500)]); x = [df[n] for n in df]; object.__setattr__(df, '_item_cache', x[:])"
+    check_beside_plain([making, "len(x)", "df._item_cache[1000].name = 'z'", CRASH, "x[1000].name"])
+
+
 PICKS = """
 x[100]['w'] = 1
 d['all'][-3]['w'] = 2

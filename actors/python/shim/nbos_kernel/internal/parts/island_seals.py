@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import functools
+import gc
+import itertools
+from types import FunctionType, ModuleType
 from typing import Any
 
 from nbos_kernel.internal.analyse import picks
@@ -12,10 +15,13 @@ from nbos_kernel.internal.groups.groups import Group
 from nbos_kernel.internal.groups.routes import Island, Routes
 from nbos_kernel.internal.groups.walk import nans_of
 from nbos_kernel.internal.session.session import Session
+from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.wire.chunks import Interrupted
 
 # More shared objects of one batch get one seal together.
 _FEW = 16
+# The search for references that seals leave out goes through so many objects.
+_NEAR = 500
 
 
 class Sealer:
@@ -58,7 +64,7 @@ class Sealer:
             parts = [picks.part(self._session.namespace, *it, routes.batches) for it in routes.picks]
             ends = [key for it in routes.islands.values() for key in it.entries]
             seal, _, met = seals.of_objects(self._session, parts, facts, self.nans, ends)
-            reached = set(map(id, met))
+            reached = _near(parts, set(ends)).union(map(id, met))
             for island in batches:
                 island.looked = island.looked if seal is not None and reached.isdisjoint(island.entries) else None
         routes.picks.clear()
@@ -111,3 +117,14 @@ class Sealer:
         if keys not in self._of_shared:
             self._of_shared[keys] = seals.of_objects(self._session, [self.found[it] for it in keys], Facts(), self.nans)[0]
         return self._of_shared[keys]
+
+
+def _near(parts: list[Any], ends: set[int]) -> set[int]:
+    """The identities of objects near these. A seal leaves out caches, such as that in which a frame of pandas 2 keeps its columns."""
+    work, found = list(parts), set(map(id, parts))
+    for it in itertools.islice(work, _NEAR):
+        if id(it) not in ends and not is_a(it, type, ModuleType, FunctionType):
+            new = {id(part): part for part in gc.get_referents(it) if type(part) not in ATOMS and id(part) not in found}
+            found.update(new)
+            work += (new[key] for key in new if key not in ends)
+    return found
