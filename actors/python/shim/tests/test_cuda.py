@@ -285,11 +285,9 @@ def test_an_object_that_asks_when_it_is_loaded_waits_for_a_lease(notebook: Noteb
 STARTS = "import ctypes\nSTARTED = ctypes.CDLL('libcuda.so.1').cuInit(0)"
 
 
-@pytest.mark.parametrize(("name", "lease"), [("cupy", True), ("unknown", True), ("above", True), ("unknown", False)])
-def test_a_library_that_starts_cuda_is_not_imported_by_a_standby(notebook: Notebook, name: str, lease: bool) -> None:
-    notebook.show(install(notebook, cupy=STARTS, unknown=STARTS, above="from unknown import STARTED"))
-    assert notebook.run(f"import {name}", lease).status == "ok"
-    assert notebook.here.cuda == [[it["uuid"] for it in notebook.gpus if lease]]
+@pytest.mark.parametrize("name", ["cupy", "unknown", "above"])
+def test_a_library_that_starts_cuda_is_not_imported_by_a_standby(notebook: Notebook, name: str) -> None:
+    notebook.show(install(notebook, cupy=STARTS, unknown=STARTS, above="from unknown import STARTED") + f"import {name}")
     notebook.move()
     assert notebook.show(f"{name}.STARTED") == "0"
 

@@ -24,7 +24,9 @@ from nbos_kernel.settings.visible import VISIBLE
 _NOT_STARTED = 3
 # What torch, CUDA's runtime and those who call the driver say where no GPU is shown.
 _NONE_FOUND = ("No CUDA GPUs are available", "no CUDA-capable device", "CUDA_ERROR_NO_DEVICE", "cudaErrorNoDevice")
-_DRIVERS_THREAD = re.compile(rb"cuda[0-9a-f]{11}\n")
+_THREADS, _DRIVERS_THREAD = "/proc/self/task", re.compile(rb"cuda[0-9a-f]{11}\n")
+# A new thread has its name after so many looks. Reading the names of all threads would take milliseconds after each cell.
+_NAMED_WITHIN = 3
 # The errors after which, as cuda.h says, the process must end before it can use a GPU again.
 _LASTING = {
     226: "an invalid access to another GPU, or a hardware error",
@@ -64,31 +66,35 @@ class Driver:
         # None: CUDA was not started. Empty: it was, where no GPU was lent.
         self.shown: tuple[str, ...] | None = None
         self._library: ctypes.CDLL | None = None
+        self._has_tried = False
+        # By the number of a thread, the looks that have met it.
+        self._looks: dict[str, int] = {}
 
     def watch_imports(self) -> None:
         """A package whose import starts CUDA is an asker, also if it does so in compiled code. One is enough to make all others wait."""
         begun: set[str] = set()
 
         def before(name: str) -> None:
-            if self.shown is None and not (begun and "." in name) and not self._runs() and not self.has_tried():
+            if self.shown is None and not (begun and "." in name) and not self._runs():
                 begun.add(name)
 
         def after(name: str) -> None:
             if name in begun:
                 begun.discard(name)
-                if self._runs() or self.has_tried():
+                if self._runs():
                     VISIBLE.askers.add(name)
 
         stdlib.around_imports(before, after)
 
     def has_tried(self) -> bool:
         """Whether something has called ``cuInit``, whatever that has found."""
-        if self._loaded():
-            for thread in Path("/proc/self/task").glob("*"):
+        if not self._has_tried and self._loaded():
+            with suppress(OSError):
+                self._looks = {it: self._looks.get(it, 0) + 1 for it in os.listdir(_THREADS)}
+            for thread in [it for it, looks in self._looks.items() if looks <= _NAMED_WITHIN]:
                 with suppress(OSError):  # the thread has ended
-                    if _DRIVERS_THREAD.fullmatch((thread / "comm").read_bytes()):
-                        return True
-        return False
+                    self._has_tried |= bool(_DRIVERS_THREAD.fullmatch(Path(_THREADS, thread, "comm").read_bytes()))
+        return self._has_tried
 
     def look(self, lent: Sequence[Device], error: str, *, found_none: bool) -> bool:
         """Called when a cell with these GPUs has ended, with its error, and whether a library may have learned that there is no GPU.

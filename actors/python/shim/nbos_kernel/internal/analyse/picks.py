@@ -13,8 +13,8 @@ from typing import Any
 # An `ast.Name` among them stands for the value that this variable has after the code.
 Pick = tuple[Any, ...]
 WHOLE: Pick = ()
-# A subscript of these classes runs no other code.
-_TABLES, _SEQUENCES = (dict, OrderedDict, defaultdict), (list, tuple)
+# A subscript of these classes runs no other code. They stand by identity, because a metaclass may refuse to be compared.
+_TABLES, _SEQUENCES = {id(dict), id(OrderedDict), id(defaultdict)}, {id(list), id(tuple)}
 
 
 def among(statements: list[ast.stmt]) -> dict[str, list[Pick]]:
@@ -50,13 +50,13 @@ def part(namespace: dict[str, Any], name: str, pick: Pick, ends: Container[int])
     """The keys are followed as far as they are sure to lead, and not into the objects at the `ends`."""
     value = namespace[name]
     for key in pick:
-        if type(value) not in _TABLES + _SEQUENCES or id(value) in ends:
+        if id(type(value)) not in _TABLES | _SEQUENCES or id(value) in ends:
             break
         if key is len:
             return value if "len" in namespace else None
         try:
             key = namespace[key.id] if isinstance(key, ast.Name) else key
-            if not (key in value if type(value) in _TABLES else isinstance(key, Integral | slice)):
+            if not (key in value if id(type(value)) in _TABLES else isinstance(key, Integral | slice)):
                 break
             value = value[key]
         except Exception:  # noqa: BLE001 - the keys of a dictionary compare themselves

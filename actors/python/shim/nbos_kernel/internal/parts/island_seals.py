@@ -22,6 +22,7 @@ from nbos_kernel.wire.chunks import Interrupted
 _FEW = 16
 # The search for references that seals leave out goes through so many objects.
 _NEAR = 500
+_ATOMS = frozenset(map(id, ATOMS))
 
 
 class Sealer:
@@ -124,7 +125,7 @@ def _near(parts: list[Any], ends: set[int]) -> set[int]:
     work, found = list(parts), set(map(id, parts))
     for it in itertools.islice(work, _NEAR):
         if id(it) not in ends and not is_a(it, type, ModuleType, FunctionType):
-            new = {id(part): part for part in gc.get_referents(it) if type(part) not in ATOMS and id(part) not in found}
+            new = {id(part): part for part in gc.get_referents(it) if id(type(part)) not in _ATOMS and id(part) not in found}
             found.update(new)
             work += (new[key] for key in new if key not in ends)
     return found
