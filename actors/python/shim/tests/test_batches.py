@@ -134,7 +134,7 @@ def test_a_read_after_a_move_pickles_nothing_and_hides_no_later_change(library):
         assert session.run("x[5].log") == "[5, 1]"
 
 
-# It shows each look at its batch that a cell waits for. No library is foreign here, so only the cell's own code leads to it.
+# This class writes to a file whenever a cell waits for a look at its batch, so that a test can tell which batches were compared.
 COUNTED = """
 import random, traceback
 class Counted(random.Random):
@@ -170,7 +170,7 @@ def test_a_library_gets_its_look_at_the_batches_only_while_it_holds_a_part(libra
 
 
 def test_a_cache_that_no_seal_reads_leads_to_its_batches():
-    """pandas 2 fills this cache by itself."""
+    """pandas 2 fills such a cache by itself."""
     making = "import pandas as pd; df = pd.DataFrame([range(1500)]); x = [df[n] for n in df]; object.__setattr__(df, '_item_cache', x[:])"
     check_beside_plain([making, "len(x)", "df._item_cache[1000].name = 'z'", CRASH, "x[1000].name"])
 

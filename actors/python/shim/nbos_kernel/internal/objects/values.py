@@ -122,8 +122,6 @@ def _column_of(cls: Any) -> Callable[[list[Any]], Any] | None:
         return CONSTANTS[cls].column
     if cls in _FIELDS:
         return _by_fields
-    if cls is uuid.UUID:
-        return _by_numbers
     return _of_numpy if module_name(cls) == "numpy" and sys.modules["numpy"].dtype(cls).kind in _KINDS else COLUMNS.get(cls)
 
 
@@ -139,6 +137,9 @@ def _by_numbers(ids: list[uuid.UUID]) -> Any:
     if list(map(operator.attrgetter("is_safe"), ids)).count(uuid.SafeUUID.unknown) < len(ids):
         return ids
     return Call(map, uuid.UUID, *[[None] * len(ids)] * 4, list(map(operator.attrgetter("int"), ids)))
+
+
+COLUMNS[uuid.UUID] = _by_numbers
 
 
 def _of_numpy(scalars: list[Any]) -> Any:

@@ -46,7 +46,7 @@ class Sealer:
         self.compare(group, [it for it in group.islands if not it.is_batch and self._is_due(it)])
 
     def batches_hold(self, group: Group) -> bool:
-        """The same for batches. The group's own seal has just held, and has found their entries."""
+        """Whether the batches that code could reach are unchanged. The group's own seal has just held, and has found their entries."""
         if (routes := group.routes) is None or not routes.batches:
             return True
         if not routes.batches <= self.found.keys():
