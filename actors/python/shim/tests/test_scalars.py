@@ -62,11 +62,13 @@ TABLES = [
 ]
 
 
+@pytest.mark.parametrize("env", [{}, {"NBOS_SCANNER": "off"}], ids=["scanner", "python"])
 @pytest.mark.parametrize("table", TABLES)
-def test_rows_stay_views_of_their_table(table: str) -> None:
+def test_rows_stay_views_of_their_table(table: str, env: dict[str, str]) -> None:
     show = "print(rows[7], rows[2000], table[7], table[2000], type(rows[7]), rows[7].base is table, kept[0] is rows[7])"
     making = f"import numpy as np, pandas as pd; table = {table}; rows = list(table); kept = rows[7:9]"
-    check_beside_plain([making, MOVE, "rows[7]['a'] = 5", CRASH, show, "table['a'][2000] = 6", MOVE, show, "rows.reverse()", CRASH, show])
+    steps = [making, MOVE, "rows[7]['a'] = 5", CRASH, show, "table['a'][2000] = 6", MOVE, show, "rows.reverse()", CRASH, show]
+    check_beside_plain(steps, **env)
 
 
 @pytest.mark.heavy

@@ -23,7 +23,7 @@ from nbos_kernel.internal.objects import bindings, layouts, values
 from nbos_kernel.internal.objects.by_class import module_name
 from nbos_kernel.internal.project.identity import DESCRIPTORS
 from nbos_kernel.internal.settings.opened import OPENED
-from nbos_kernel.kinds import instances, numpy_small  # noqa: F401 - the second enters its describer
+from nbos_kernel.kinds import instances, numpy_small
 from nbos_kernel.kinds import numpy_memory as arrays
 from nbos_kernel.kinds.mapped_files import has_own_content
 from nbos_kernel.objects import rebuild
@@ -193,6 +193,8 @@ class Row(Scalar, Array):
     def reduce(self, pickler: StatePickler, row: Any) -> Any:
         if type(row) not in (numpy.void, numpy.record) or row.base is None or not row.dtype.names:
             return pickler.ordinary(row)
+        if pickler.walked(row.base) and (described := numpy_small.describe_row(row)):
+            return numpy.ndarray.__getitem__, (row.base, described[0][1])  # the way below gives it another `base`
         root, _ = arrays.root_of(row)
         layout = None, arrays.address(row) - arrays.address(root), (), (), row.dtype, arrays.is_writeable(row)
         return operator.getitem, (Call(arrays.view, root, *layout), ())

@@ -55,7 +55,7 @@ def witnesses(array: Any) -> tuple[int, ...]:
     return (fields, _FIELDS, ctypes.c_size_t.from_address(fields + _AXES_AT).value, 16 * array.ndim) if array.ndim else (fields, _FIELDS)
 
 
-def _describe_row(row: Any) -> tuple[Any, ...]:
+def describe_row(row: Any) -> tuple[Any, ...]:
     base, fields = row.base, id(row) + object.__basicsize__
     if not isinstance(base, numpy.ndarray) or base.ndim != 1 or row.dtype is not base.dtype:
         return ()
@@ -71,7 +71,7 @@ def _describe_dtype(dtype: Any) -> tuple[Any, ...]:
 
 
 DESCRIBERS[numpy.ndarray] = describe
-DESCRIBERS[numpy.void] = DESCRIBERS[numpy.record] = _describe_row
+DESCRIBERS[numpy.void] = DESCRIBERS[numpy.record] = describe_row
 # Each array of texts has a dtype of its own, which says their length.
 DESCRIBERS.update(dict.fromkeys((type(numpy.dtype(it)) for it in "US"), _describe_dtype))
 
