@@ -11,6 +11,11 @@ from stock import StockKernel
 MOVE, CRASH = Moving.move, Moving.crash
 
 
+def in_a_heap(names: str) -> str:
+    """The cell that puts these variables into a large list. The walk takes its name first, so the scanner meets them before it."""
+    return f"zz = [[i] for i in range(1200)] + [[{names}]]"
+
+
 def check_beside_plain(steps: Sequence[str | Callable[[Moving], object]], **env: str) -> None:
     """Each cell prints what it prints in a plain kernel, and nbos has nothing to say. The plain kernel skips the other steps."""
     expected = iter(_plainly([it for it in steps if isinstance(it, str)], env))

@@ -1,7 +1,7 @@
 """An array in the memory of a compiled object stays in the memory of that object's copy."""
 
 import pytest
-from beside import CRASH, MOVE, check_beside_plain
+from beside import CRASH, MOVE, check_beside_plain, in_a_heap
 from moving import moving
 from test_unknown_libraries import Site
 
@@ -54,6 +54,11 @@ def test_arrays_follow_their_owner(tmp_path, base):
     change = "x[0] += 1", CRASH, "state.step(); robot.state.step()", MOVE, SHOW
     unnamed = ("del state", MOVE, "x[3] = 0; print(tail)") if base == "owner" else ()
     check_beside_plain([_imports(tmp_path, base), *made, *change, *change, *unnamed])
+
+
+def test_an_array_without_a_base_follows_its_owner_in_a_heap(tmp_path):
+    made = "state = State(); x = state.x; tail = x[2:]", in_a_heap("x, tail")
+    check_beside_plain([_imports(tmp_path, "missing"), *made, CRASH, "state.step()", MOVE, "print(state.x, x, tail)"])
 
 
 @pytest.mark.parametrize("base", BASES)

@@ -1,7 +1,7 @@
 """A class that derives from a known library's keeps what it has added, which the pickle hook of its base does not know."""
 
 import pytest
-from beside import CRASH, MOVE, check_beside_plain, with_library
+from beside import CRASH, MOVE, check_beside_plain, in_a_heap, with_library
 from moving import moving
 
 IMPORTS = "import asyncio, collections, datetime, decimal, fractions, http.cookies, io, queue, random, threading, weakref, numpy as np"
@@ -30,12 +30,13 @@ def make(): return [globals()[base.__name__](*it) for base, it in bases.items()]
 """
 
 
+@pytest.mark.parametrize("more", ["pass", in_a_heap("x")], ids=["alone", "heap"])
 @pytest.mark.parametrize("body", [{}, {"__slots__": ("rows", "_n")}], ids=["attributes", "slots"])
-def test_those_of_an_unknown_library_stay_too(body, tmp_path):
+def test_those_of_an_unknown_library_stay_too(body, more, tmp_path):
     importing = with_library(tmp_path, LIBRARY.replace("BODY", repr(body)))
     making = "x = lib.make()\nfor n, it in enumerate(x): object.__setattr__(it, 'rows', globals().setdefault(f'rows{n}', [])); it._n = 1"
     show = "print([(type(it), it._n, it.rows, it.rows is globals()[f'rows{n}']) for n, it in enumerate(x)])"
-    check_beside_plain([importing, making, CRASH, show, "for it in x: it._n += 1", CRASH, show, "rows3.append(1)", MOVE, show])
+    check_beside_plain([importing, making, more, CRASH, show, "for it in x: it._n += 1", CRASH, show, "rows3.append(1)", MOVE, show])
 
 
 def test_a_table_whose_attributes_are_its_items_keeps_its_default():

@@ -272,3 +272,15 @@ def test_an_outside_object_may_share_a_few_objects_with_the_heap(session: Watche
     session.reads("first = rows[7]; options['a'].append(2)")
     held = "rows[-1].args[0] if hasattr(rows[-1], 'args') else rows[-1]()"
     assert fails(session, [f"({held}) is first[1] is rows[8000][1] is options", "options == {'a': [1, 2]}"]) == "[]"
+
+
+def test_a_type_hint_keeps_its_parts(session: Watched) -> None:
+    session.run("""
+from typing import Annotated, Callable, ParamSpec
+P, notes = ParamSpec('P'), []
+class Own: pass
+fields = [{'hint': [Annotated[int, notes], Callable[P, int], list[P] | Own][i % 3]} for i in range(3000)]
+""")
+    session.run("notes.append(1)")
+    checks = ["fields[0]['hint'].__metadata__[0] is notes", "fields[1]['hint'].__args__[0] is P", "fields[2]['hint'] == list[P] | Own"]
+    assert fails(session, checks) == "[]"

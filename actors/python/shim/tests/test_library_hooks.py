@@ -1,7 +1,7 @@
 """Pickle hooks that pack an object's parts separately, and those that a library's class has inherited."""
 
 import pytest
-from beside import CRASH, MOVE, check_beside_plain, with_library
+from beside import CRASH, MOVE, check_beside_plain, in_a_heap, with_library
 
 PACKING = """
 import pickle
@@ -42,7 +42,7 @@ class Time(datetime.time):
 late = lib.Moment(2024, 10, 27, 2, 30, tzinfo=zoneinfo.ZoneInfo('Europe/Berlin'), fold=1); late.label = 'second'
 x = [lib.Price('0.10'), Time(2, 30, fold=1), lib.Span(3)]; many = [late.replace(second=n % 60) for n in range(2000)]"""
     asking = "late.isoformat(), late.label, many[-1].isoformat(), x"
-    check_beside_plain([with_library(tmp_path, source), making, CRASH, asking, MOVE, asking])
+    check_beside_plain([with_library(tmp_path, source), making, CRASH, asking, in_a_heap("x"), MOVE, asking])
 
 
 def test_a_derived_value_that_its_library_finds_again_stays_that_object(tmp_path):

@@ -19,8 +19,8 @@ def find(number): return ALIVE.get(KEY)
 """
 
 
-@pytest.mark.parametrize("key", ["number", "numpy.int64(number)", "str(number)"])
-def test_the_next_id_follows_those_in_a_table_of_another_module(tmp_path, key):
+@pytest.mark.parametrize("key, count", [("number", 1), ("numpy.int64(number)", 1), ("str(number)", 1), ("number", 1500)])
+def test_the_next_id_follows_those_in_a_table_of_another_module(tmp_path, key, count):
     importing = with_library(tmp_path, "")
     (tmp_path / "site-packages/lib.py").unlink()
     (package := tmp_path / "site-packages/lib").joinpath("base").mkdir(parents=True)
@@ -28,7 +28,7 @@ def test_the_next_id_follows_those_in_a_table_of_another_module(tmp_path, key):
     for name, source in sources.items():
         (package / f"{name}.py").write_text(source)
     ask = "made.append(lib.Thing()); print(made[-1].number, lib.base.ids.find(first.number) is first)"
-    check_beside_plain([importing, "first, made = lib.Thing(), [lib.Thing()]", MOVE, ask, MOVE, ask, CRASH, ask])
+    check_beside_plain([importing, f"first, made = lib.Thing(), [lib.Thing() for _ in range({count})]", MOVE, ask, MOVE, ask, CRASH, ask])
 
 
 def test_an_address_is_no_key_in_another_process(tmp_path):

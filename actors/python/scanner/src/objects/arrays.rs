@@ -27,7 +27,7 @@ impl Arrays {
         let (item_size, _) = self.format(it).filter(|(_, is_plain)| *is_plain)?;
         let (fields, mut offset) = (it.as_array(), None);
         let suits = match fields.base() {
-            None => fields.content(item_size)?.len() < LARGE,
+            None => fields.owns_data() && fields.content(item_size)?.len() < LARGE,
             Some(base) if base.class() == it.class() => {
                 let whole = base.as_array();
                 let place = fields.start.wrapping_sub(whole.start);

@@ -463,6 +463,10 @@ impl Fields {
         self.base
     }
 
+    pub(super) fn owns_data(&self) -> bool {
+        self.flags & Self::OWNS_DATA != 0
+    }
+
     pub(super) fn is_read_only(&self) -> bool {
         self.flags & (Self::WRITEABLE | Self::WARNS_ON_WRITE) != Self::WRITEABLE
     }
@@ -493,9 +497,9 @@ impl Fields {
     pub(super) fn objects(&self) -> Option<&[Option<Object>]> {
         // The letter of a dtype's kind follows its head and the class of its scalars.
         let [kind, ..] = unsafe { word(self.dtype.address(), 3) }.to_ne_bytes();
-        match (kind, self.flags & Self::OWNS_DATA) {
-            (b'O', 0) => self.base.map(|_| &[][..]),
-            (b'O', _) => Some(unsafe { items(ptr::with_exposed_provenance(self.start), self.dense_len()?) }),
+        match (kind, self.owns_data()) {
+            (b'O', false) => self.base.map(|_| &[][..]),
+            (b'O', true) => Some(unsafe { items(ptr::with_exposed_provenance(self.start), self.dense_len()?) }),
             _ => None,
         }
     }

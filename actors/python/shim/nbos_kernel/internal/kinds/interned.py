@@ -15,20 +15,18 @@ from typing import Any
 
 from nbos_kernel.internal.objects import side_tables
 from nbos_kernel.internal.objects.by_class import module_name
+from nbos_kernel.internal.objects.weak_tables import is_name
 from nbos_kernel.kinds.pickle_hooks import set_whole
 from nbos_kernel.objects import rebuild
-from nbos_kernel.objects.classify import ATOMS, is_a
+from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.settings import holders
 from nbos_kernel.stored import stored
 
-# A larger number may be an address, a hash or a thread of one process.
-_LARGEST = 10**9
-
 
 def with_entry(obj: Any, reduced: Any, made: dict[Any, Any]) -> Any:
     """Extends the reduce value of an object that has weak references. `made` keeps the tables for one capture."""
-    keys = [it.key for it in weakref.getweakrefs(obj) if type(it) is weakref.KeyedRef and _is_name(it.key)]
+    keys = [it.key for it in weakref.getweakrefs(obj) if type(it) is weakref.KeyedRef and is_name(it.key)]
     # The object's own class may be the notebook's, or one that a factory has derived.
     if not keys or (home := next(map(module_name, filter(library_of, type(obj).__mro__)), None)) is None:
         return reduced
@@ -64,15 +62,7 @@ def entries_of_class(cls: type) -> list[tuple[holders.Path, Any]]:
 def _is_of_types(key: Any) -> bool:
     if type(key) is tuple:
         return all(map(_is_of_types, key))
-    return key is None or is_a(key, type) or module_name(type(key)) in ("typing", "types") or _is_name(key)
-
-
-def _is_name(key: Any) -> bool:
-    if type(key) is int or is_a(key, getattr(sys.modules.get("numpy"), "integer", int)) and module_name(type(key)) == "numpy":
-        return abs(int(key)) < _LARGEST
-    if type(key) is tuple:
-        return (str in map(type, key) and ATOMS.issuperset(map(type, key))) or all(map(_is_name, key))
-    return type(key) is str
+    return key is None or is_a(key, type) or module_name(type(key)) in ("typing", "types") or is_name(key)
 
 
 def _tables(module: str, made: dict[Any, Any]) -> list[tuple[holders.Path, Any]]:

@@ -16,7 +16,7 @@ from types import CellType, FunctionType, GetSetDescriptorType, MemberDescriptor
 from typing import Any, NamedTuple
 
 from nbos_kernel.compat import sets, values
-from nbos_kernel.internal.objects import by_class, members, packed, side_tables
+from nbos_kernel.internal.objects import by_class, members, packed, side_tables, weak_tables
 from nbos_kernel.internal.objects.by_class import module_name
 from nbos_kernel.internal.objects.slot_hooks import HOOKS, only_pass_slots
 from nbos_kernel.objects.classify import defines, is_notebook_class
@@ -271,8 +271,8 @@ def _is_interned(cls: Any) -> bool:
     if not cls.__weakrefoffset__ or library_of(cls) is None:
         return False
     spaces = [list(vars(it).values()) for it in (*cls.__mro__[:-1], type(cls), sys.modules.get(module_name(cls), cls))]
-    tables = [it for values in spaces for it in values if type(it) is weakref.WeakValueDictionary]
-    return any(type(it) is cls and type(key) in (str, tuple) for table in tables for key, it in itertools.islice(table.items(), MANY))
+    tables = [it for values in (*spaces, side_tables.near(cls)) for it in values if type(it) is weak_tables.BY_VALUE]
+    return any(type(it) is cls and weak_tables.is_name(key) for table in tables for key, it in itertools.islice(table.items(), MANY))
 
 
 def needs_trial(cls: Any) -> bool:
@@ -330,7 +330,13 @@ def _is_value_of_a_library(cls: Any) -> bool:
     kind = known(cls)
     if not kind.is_value or kind.reduce or kind.sharing is Sharing.PARTS or getattr(kind.digest, "__func__", None) is Named.digest:
         return False
-    return _nearest(cls, "__hash__") not in (None, object.__hash__) and not is_notebook_class(cls)
+    return _nearest(cls, "__hash__") not in (None, object.__hash__) and not is_notebook_class(cls) and not any(map(_adds_parts, cls.__mro__))
+
+
+def _adds_parts(base: type) -> bool:
+    """A type hint may hold any object, and so may a class that an unknown library has written in Python."""
+    is_hint = module_name(base) in ("typing", "types")
+    return is_hint or (library_of(base) is not None and not vars(base).keys().isdisjoint(("__dict__", "__slots__")))
 
 
 def _describer(cls: Any) -> Describer:

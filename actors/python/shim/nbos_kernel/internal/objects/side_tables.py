@@ -38,6 +38,11 @@ def of(cls: Any) -> tuple[Place, ...]:
     return tuple(it for it in found.values() if not is_derived(" ".join(it[1:])))
 
 
+def near(cls: type) -> list[Any]:
+    """The weak tables near a class, also those that are named like caches."""
+    return [_table(place) for base in cls.__mro__ for place in _of_base(base)]
+
+
 @by_class.cached
 def _of_base(cls: type) -> list[Place]:
     if (library := library_of(cls)) is None or is_notebook_class(cls):

@@ -5,9 +5,12 @@ A weak key or value appears as a plain weak reference. The table's own reference
 
 from __future__ import annotations
 
+import sys
 import weakref
 from typing import Any
 
+from nbos_kernel.internal.objects.by_class import module_name
+from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.objects.originals import MISSING
 
 BY_KEY: Any = weakref.WeakKeyDictionary
@@ -15,6 +18,8 @@ BY_VALUE: Any = weakref.WeakValueDictionary
 SET: Any = weakref.WeakSet
 CLASSES = frozenset(map(id, (BY_KEY, SET, BY_VALUE)))
 _TARGET = weakref.ref.__call__
+# A larger number may be an address, a hash or a thread of one process.
+_LARGEST = 10**9
 
 
 def entries(table: Any) -> dict[Any, Any]:
@@ -41,6 +46,15 @@ def put(table: Any, key: Any, value: Any) -> None:
         table.discard(target) if value is MISSING else table.add(target)
     else:
         table.pop(target, None) if value is MISSING else table.update({target: value})
+
+
+def is_name(key: Any) -> bool:
+    """Whether the key of a weak value means the same in another process."""
+    if type(key) is int or is_a(key, getattr(sys.modules.get("numpy"), "integer", int)) and module_name(type(key)) == "numpy":
+        return abs(int(key)) < _LARGEST
+    if type(key) is tuple:
+        return (str in map(type, key) and ATOMS.issuperset(map(type, key))) or all(map(is_name, key))
+    return type(key) is str
 
 
 def target(table: Any, key: Any, value: Any) -> Any:
