@@ -355,3 +355,45 @@ def test_a_partial_that_cannot_be_made_again_costs_only_its_own_place():
         session.run(making)
         session.crash()
         assert session.run("x[7]") == "[7]"
+
+
+def test_the_pending_futures_of_a_pool_share_one_search_of_all_objects():
+    made = """
+import concurrent.futures as cf, sys, threading
+searches, go, pool = [], threading.Event(), cf.ThreadPoolExecutor(1)
+sys.addaudithook(lambda event, _: searches.append(1) if event == 'gc.get_referrers' else None)
+own = cf.Future(); first, *x = [pool.submit(go.wait) for _ in range(500)]"""
+    with moving() as session:
+        assert 0 < int(session.run(made, "len(searches)")) < 100
+        assert {"first", "x"} <= set(session.pinned()) and "own" not in session.pinned()
+        session.run("go.set(); pool.shutdown()")
+        session.crash()
+        assert session.run("own.set_result(1); own.result(), all(it.result() for it in x)") == "(1, True)"
+
+
+def test_coroutines_share_one_list_of_all_tasks():
+    made = """
+import asyncio
+asked, all_tasks = [], asyncio.all_tasks
+asyncio.all_tasks = lambda *loop: asked.append(1) or all_tasks(*loop)
+async def double(n): return 2 * n
+x = [double(n) for n in range(500)]; taken = double(0); task = asyncio.ensure_future(taken)"""
+    with moving() as session:
+        session.run(made)
+        assert "taken" in session.pinned() and "x" not in session.pinned()
+        assert 0 < int(session.run("asyncio.all_tasks = all_tasks; len(asked)")) < 200
+        session.crash()
+        assert session.run("sum(await asyncio.gather(*x))") == "249500"
+
+
+def test_a_ready_result_moves_while_its_pool_is_busy():
+    made = """
+import multiprocessing.pool as mp, time
+pool = mp.ThreadPool(1)
+ready = [pool.apply_async(len, ['ab']), pool.map_async(abs, [-1, -2]), pool.apply_async(int, ['x'])]; ready[-1].wait()
+waiting = [pool.apply_async(time.sleep, [60]) for _ in range(3)]"""
+    with moving(NBOS_CHECK="on") as session:
+        session.run(made)
+        session.move()
+        assert session.pinned() == ["pool", "waiting"]
+        assert session.run("ready[0].get(), ready[1].get(), ready[2].ready(), ready[2].successful()") == "(2, [1, 2], True, False)"

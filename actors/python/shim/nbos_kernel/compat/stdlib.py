@@ -38,9 +38,10 @@ LIBRARY = Library(
         "warnings": "_filters_mutated",
         "weakref": "finalize._registry",
     },
-    unchecked="""_FuncPtr _ThreadHandle _argtypes_ _base_executable _buffer _close_fp _closefp _closer _db _decomp_args _done_callbacks
-        _exception _finalizer _flags_ _fp _func_flags_ _handle _initializing _inline_cache_entries _is_protocol _log_traceback _member_map_
-        _max_workers _member_type_ _name _pool _restype_ _result _scheduled _started _state _target _thread _waiters""",
+    unchecked="""_FuncPtr _ThreadHandle _argtypes_ _base_executable _buffer _close_fp _closefp _closer _condition _db _decomp_args
+        _done_callbacks _exception _finalizer _flags_ _fp _func_flags_ _handle _initializing _inline_cache_entries _is_protocol
+        _log_traceback _member_map_ _max_workers _member_type_ _name _pool _restype_ _result _scheduled _started _state _target
+        _thread _waiters""",
     files="""extras/futures.py extras/mock_patches.py kinds/classes.py kinds/compressed.py kinds/files.py kinds/generated.py kinds/logs.py
         kinds/memory.py kinds/pickle_hooks.py kinds/threads.py settings/environment.py settings/formats.py settings/visible.py
         settings/warning_filters.py internal/kinds/c_libraries.py""",

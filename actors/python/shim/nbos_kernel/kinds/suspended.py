@@ -77,6 +77,10 @@ class Suspended(Kind):
         if function is None or has_begun(generator):  # a thread may have run it meanwhile
             return pickler.pin(generator, _WHY)
         if type(generator) is types.CoroutineType:
+            if _of_tasks not in pickler.of_libraries:
+                pickler.of_libraries[_of_tasks] = _of_tasks()
+            if id(generator) in pickler.of_libraries[_of_tasks]:
+                return pickler.pin(generator, _WHY)
             _UNAWAITED.add(generator)
         return started_anew, (function, arguments, generator.__name__, generator.__qualname__)
 
@@ -151,7 +155,8 @@ def _may_begin_anew(cls: type) -> bool:
 
 
 def has_begun(generator: Any) -> bool:
-    return _frame(generator) is not None and (_is_running(generator) or _is_suspended(generator)) and not _is_options(generator)
+    is_running = getattr(generator, _prefix(generator) + "_running")
+    return _frame(generator) is not None and (is_running or _is_suspended(generator)) and not _is_options(generator)
 
 
 def is_run_by_generator(cls: type) -> bool:
@@ -164,13 +169,6 @@ def _frame(generator: Any) -> Any:
     return getattr(generator, _prefix(generator) + "_frame")
 
 
-def _is_running(generator: Any) -> bool:
-    """Or about to: what a task has runs on from there as soon as the loop gets to it."""
-    if getattr(generator, _prefix(generator) + "_running"):
-        return True
-    return type(generator) is types.CoroutineType and _has_a_task(generator)
-
-
 def _is_suspended(generator: Any) -> bool:
     known: bool | None = getattr(generator, _prefix(generator) + "_suspended", None)
     if known is not None:
@@ -180,11 +178,13 @@ def _is_suspended(generator: Any) -> bool:
     return frame.f_lasti >= 0 and dis.opname[frame.f_code.co_code[frame.f_lasti]] != "RETURN_GENERATOR"
 
 
-def _has_a_task(coroutine: Any) -> bool:
+def _of_tasks() -> set[int]:
+    """The identities of the coroutines that a loop will run as soon as it gets to them."""
     try:
-        return any(task.get_coro() is coroutine for task in asyncio.all_tasks())
+        tasks = asyncio.all_tasks()
     except RuntimeError:  # no loop runs in this thread
-        return any(isinstance(it, asyncio.Task) for it in gc.get_referrers(coroutine))
+        tasks = {it for it in gc.get_objects() if issubclass(type(it), asyncio.Task)}
+    return {id(it.get_coro()) for it in tasks}
 
 
 def _prefix(generator: Any) -> str:
@@ -198,7 +198,9 @@ def _other_kind(generator: Any) -> tuple[str, ...]:
 
 def leave_unawaited(tokens: set[int]) -> None:
     """Those of these objects that are coroutines nothing has awaited end without a warning: elsewhere they live on."""
-    for coroutine in [it for it in _UNAWAITED if id(it) in tokens and not has_begun(it)]:
+    unawaited = [it for it in _UNAWAITED if id(it) in tokens and not has_begun(it)]
+    taken = _of_tasks() if unawaited else set()
+    for coroutine in (it for it in unawaited if id(it) not in taken):
         coroutine.close()
 
 

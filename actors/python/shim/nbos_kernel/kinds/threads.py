@@ -11,14 +11,14 @@ import re
 import subprocess
 import threading
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from nbos_kernel.internal.kinds import additions, stamps
 from nbos_kernel.internal.objects.layouts import Described
-from nbos_kernel.kinds.instances import instance
+from nbos_kernel.kinds.instances import instance, shares_attributes
 from nbos_kernel.kinds.unpicklable import WORKS_HERE, Apart
-from nbos_kernel.objects.classify import ATOMS
-from nbos_kernel.objects.digests import Named
+from nbos_kernel.objects.classify import ATOMS, is_a
+from nbos_kernel.objects.digests import Named, attributes
 from nbos_kernel.objects.kind import Call, Found, Kind, full_name
 from nbos_kernel.stored import stored
 
@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 _LOCK, _RLOCK = type(threading.Lock()), type(threading.RLock())
 _JOIN_SECONDS = 60
 _OF_FUTURE = {"_condition", "_state", "_result", "_exception", "_waiters", "_done_callbacks"}
+_LOCKING, _OF_POOL = frozenset({"_condition"}), frozenset({"_event", "_cache", "_pool"})
+_UNFINISHED = "nothing will complete it elsewhere"
 _OWNER = re.compile(r"owner=(\d+) count=(\d+)")
 
 
@@ -84,12 +86,16 @@ class Future(Described):
     types = (concurrent.futures.Future,)
     exact = True
 
-    def stays(self, future: Any) -> str | None:
-        completed_here = not future.done() and (future.running() or _is_awaited_from(future))
-        return "nothing will complete it elsewhere" if completed_here else None
+    def children(self, future: Any) -> Iterable[Any]:
+        return (vars(future),) if shares_attributes(future) else _without(future, _LOCKING).values()
 
     def reduce(self, pickler: StatePickler, future: Any) -> Any:
-        return finished_future, (), dict(vars(future)), None, None, set_local
+        """Its copy has a lock of its own. A pending future that the notebook has made waits for the notebook, so it can travel."""
+        state = _without(future, _LOCKING)
+        is_pending = state["_state"] == "PENDING"
+        if state["_state"] == "RUNNING" or (is_pending and (future._condition._waiters or id(future) in _submitted(pickler))):
+            return pickler.stay(future, _UNFINISHED)
+        return finished_future, (), state, None, None, set_local
 
     def describe(self, future: Any) -> tuple[Any, ...]:
         """Its lock and its waiters play no part once it has ended."""
@@ -154,6 +160,10 @@ class Pool(Named):
     types = ("multiprocessing.pool.Pool", "multiprocessing.pool.ThreadPool")
     exact = True
 
+    def children(self, pool: Any) -> Iterable[Any]:
+        """Its queues are left out, as those of an executor are. They may hold thousands of tasks."""
+        return [it for it in vars(pool).values() if type(it) is threading.Thread]
+
     def reduce(self, pickler: StatePickler, pool: Any) -> Any:
         threads = {name: it for name, it in vars(pool).items() if type(it) is threading.Thread}
         if any(it.is_alive() for it in threads.values()):
@@ -162,8 +172,29 @@ class Pool(Named):
         return instance, (type(pool), object), state | {"_pool": [*threads.values()][:1] * len(pool._pool), "_terminate": type(None)}
 
 
+class Result(Kind):
+    """A result of multiprocessing needs nothing of its pool once it is ready."""
+
+    types = ("multiprocessing.pool.ApplyResult", "multiprocessing.pool.MapResult")
+
+    def children(self, result: Any) -> Iterable[Any]:
+        return _without(result, _OF_POOL).values()
+
+    def stays(self, result: Any) -> str | None:
+        return None if result.ready() else _UNFINISHED
+
+    def reduce(self, pickler: StatePickler, result: Any) -> Any:
+        if Result not in pickler.made:
+            pickler.made[Result] = threading.Event()
+            pickler.made[Result].set()
+        return instance, (type(result), object), vars(result) | {"_event": pickler.made[Result], "_cache": None, "_pool": None}
+
+    def digest(self, result: Any) -> Found:
+        return f"result {result.ready()}", attributes(result, _OF_POOL)
+
+
 class PendingResults(Kind):
-    """A result keeps this table of its pool after it has left it."""
+    """The iterator of ``imap`` keeps this table of its pool after it has left it."""
 
     types = ("multiprocessing.pool._PoolCache",)
 
@@ -219,12 +250,18 @@ class SimpleQueue(Kind):
         return additions.with_them(waiting, (instance, (type(waiting), queue.SimpleQueue), items, None, None, put_all))
 
 
-def _is_awaited_from(future: Any) -> bool:
-    """Whether an executor is to complete it; one that the notebook made waits for the notebook."""
-    return any(
-        type(it).__name__ == "_WorkItem" or isinstance(it, dict) and type(it.get("future")) is type(future)
-        for it in gc.get_referrers(future)
-    )
+def _without(obj: Any, names: frozenset[str]) -> dict[str, Any]:
+    """The copy is made in one step, because a thread may add an attribute."""
+    return {name: it for name, it in vars(obj).copy().items() if name not in names}
+
+
+def _submitted(pickler: StatePickler) -> set[int]:
+    """The identities of the futures that executors are to complete. The search goes through all objects, so a capture makes only one."""
+    if _submitted not in pickler.of_libraries:
+        classes = [it for it in object.__subclasses__() if full_name(it).endswith("._WorkItem")]
+        items = gc.get_referrers(*classes)
+        pickler.of_libraries[_submitted] = {id(getattr(it, "future", None)) for it in items if is_a(it, *classes)}
+    return cast(set[int], pickler.of_libraries[_submitted])
 
 
 def _made_with(local: Any) -> tuple[tuple[Any, ...], dict[str, Any]]:

@@ -23,9 +23,13 @@ Holders = list[tuple[str, list[Pin]]]
 
 def holders(session: Session, group: Group, pins: Iterable[Pin]) -> Holders:
     """The variables and classes from which some of these pins hang, in the order of the group."""
-    wanted = {pin.id for pin in pins}
+    wanted = {pin.id: pin for pin in pins}
     if not wanted:
         return []
+    # A single variable has all pins. The walk would only tell which comes first, and that makes no difference among alike ones.
+    if len(group.members) == len(group.names) == 1 and all(BOOK.is_own(it) and it.kind == "object" for it in wanted.values()):
+        if len({(it.type, it.why) for it in wanted.values()}) == 1:
+            return [(group.names[0], list(wanted.values()))]
     owned = {key: pin for key, pin in BOOK.owned_ids().items() if pin.id in wanted}
     found: Holders = []
     # Some classes of libraries travel too, and their names tell the user nothing.
