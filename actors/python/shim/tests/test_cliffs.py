@@ -397,3 +397,15 @@ waiting = [pool.apply_async(time.sleep, [60]) for _ in range(3)]"""
         session.move()
         assert session.pinned() == ["pool", "waiting"]
         assert session.run("ready[0].get(), ready[1].get(), ready[2].ready(), ready[2].successful()") == "(2, [1, 2], True, False)"
+
+
+def test_a_future_that_ends_during_the_search_is_not_copied_as_pending():
+    made = """
+import concurrent.futures as cf, sys, threading
+go, pool = threading.Event(), cf.ThreadPoolExecutor(1)
+sys.addaudithook(lambda event, _: (go.set(), pool.shutdown()) if event == 'gc.get_referrers' else None)
+pool.submit(go.wait); x = pool.submit(len, 'ab')"""
+    with moving() as session:
+        session.run(made)
+        session.crash()
+        assert session.run("x.result(0)") == "2"

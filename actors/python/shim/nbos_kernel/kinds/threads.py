@@ -91,9 +91,10 @@ class Future(Described):
 
     def reduce(self, pickler: StatePickler, future: Any) -> Any:
         """Its copy has a lock of its own. A pending future that the notebook has made waits for the notebook, so it can travel."""
+        is_awaited = future._state == "PENDING" and (future._condition._waiters or id(future) in _submitted(pickler))
+        # The state is read last, because the search does not find a future that has ended meanwhile.
         state = _without(future, _LOCKING)
-        is_pending = state["_state"] == "PENDING"
-        if state["_state"] == "RUNNING" or (is_pending and (future._condition._waiters or id(future) in _submitted(pickler))):
+        if state["_state"] == "RUNNING" or (state["_state"] == "PENDING" and is_awaited):
             return pickler.stay(future, _UNFINISHED)
         return finished_future, (), state, None, None, set_local
 

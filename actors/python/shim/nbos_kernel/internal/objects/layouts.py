@@ -330,9 +330,8 @@ def _is_value_of_a_library(cls: Any) -> bool:
     kind = known(cls)
     if not kind.is_value or kind.reduce or kind.sharing is Sharing.PARTS or getattr(kind.digest, "__func__", None) is Named.digest:
         return False
-    return (
-        _nearest(cls, "__hash__") not in (None, object.__hash__) and not is_notebook_class(cls) and not any(map(_adds_parts, cls.__mro__))
-    )
+    has_hash = _nearest(cls, "__hash__") not in (None, object.__hash__)
+    return has_hash and not is_notebook_class(cls) and not any(map(_adds_parts, cls.__mro__))
 
 
 def _adds_parts(base: type) -> bool:
